@@ -53,15 +53,16 @@ const RouteToAllTimeout = fanout.MaxSendTime
 // [RouteToAllTimeout]. The context of a handler lasts 50 s; its [context.Cause] names that limit.
 //
 // Each server receives the message at most once, even if it restarts. If one call has returned
-// before the next for the same object begins, each server handles them in that order. It waits up
-// to 10 s for a missing message, and then reports it in [Message.Missed], and as long for an
-// earlier handler. The handlers' replies are discarded.
+// before the next for the same object begins, each server starts their handlers in that order. It
+// waits up to 10 s for a missing message, and then reports it in [Message.Missed]. It waits for an
+// earlier handler as long as the timeout of that handler's call. The replies are discarded.
 //
 // The report counts every known server that has not confirmed the message as failed. Such a server
 // still receives it, from this node or from another server, if it recovers within the limits of
 // [WithRepairBuffer]. For up to two minutes, later calls do not wait for it, unless only its
-// handler was slow. A server without a datastore refuses the retransmission of a message that was
-// first sent before, or within a second after, its start, because it cannot rule out a duplicate.
+// handler was slow. Nor do they wait while it catches up, unless they outpace its handler. A server
+// without a datastore refuses the retransmission of a message that was first sent before, or within
+// a second after, its start, because it cannot rule out a duplicate.
 //
 // The cost is one message per server. If the object has more servers than its roots store (about
 // 100; see [Limits]), the message is multicast to all nodes instead, and nodes that are not servers

@@ -112,13 +112,13 @@ func (e *BusyError) Error() string {
 // Unwrap returns ErrBusy.
 func (e *BusyError) Unwrap() error { return ErrBusy }
 
-// errPeerBusy matches an ErrBusy that comes from another node, and so may last forever.
-var errPeerBusy = errors.New("a peer is busy")
+// ErrPeerBusy matches an ErrBusy that comes from another node, and so may last forever.
+var ErrPeerBusy = errors.New("a peer is busy")
 
-// A peerBusyError makes an error match errPeerBusy, without changing its text.
+// A peerBusyError makes an error match ErrPeerBusy, without changing its text.
 type peerBusyError struct{ error }
 
-func (e peerBusyError) Is(target error) bool { return target == errPeerBusy }
+func (e peerBusyError) Is(target error) bool { return target == ErrPeerBusy }
 func (e peerBusyError) Unwrap() error        { return e.error }
 
 func busyError(o *env.Outcome) error {

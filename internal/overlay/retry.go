@@ -131,7 +131,7 @@ func (r *Retrier) repeat(ctx context.Context, attempt attemptFunc, err error, re
 		}
 		job.Sleep(waiting, job.Jitter(backoff.Next()))
 		endTurn()
-		if errors.Is(err, errPeerBusy) {
+		if errors.Is(err, ErrPeerBusy) {
 			refusedFor += time.Since(began)
 		}
 	}

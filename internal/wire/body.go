@@ -225,7 +225,7 @@ func (m *ServersMessage) check() error {
 }
 
 func (m *ServersHeader) check() error {
-	return errors.Join(checkSet("seq", []uint64{m.Seq, 1}), checkSet("running", m.Running), checkSet("held", m.Held))
+	return errors.Join(checkSet("seq", []uint64{m.Seq, 1}), checkSet("running", m.Running), checkSet("held", m.Held), checkSet("unknown", m.Unknown))
 }
 
 func (m *ServersGossip) check() error {
@@ -235,6 +235,12 @@ func (m *ServersGossip) check() error {
 	err := errors.Join(checkID("guid", m.Guid), checkLen("app", len(m.App), MaxApp), checkSet("has", m.Has), checkSet("settled", m.Settled))
 	if m.Sender != nil {
 		err = errors.Join(err, checkID("sender", m.Sender))
+	}
+	if len(m.More) > MaxDigests {
+		return fmt.Errorf("%d digests", len(m.More))
+	}
+	for _, d := range m.More {
+		err = errors.Join(err, checkID("guid", d.Guid), checkLen("app", len(d.App), MaxApp), checkID("sender", d.Sender), checkSet("has", d.Has))
 	}
 	return err
 }
@@ -251,6 +257,11 @@ func checkSet(what string, deltas []uint64) error {
 func (m *ServersAnswer) check() error {
 	if n := len(m.Handled) | len(m.Failed); n%refPrefix != 0 {
 		return fmt.Errorf("references of %d and %d bytes", len(m.Handled), len(m.Failed))
+	}
+	for _, w := range m.MoreWants {
+		if err := checkSet("wants", w.Wants); err != nil {
+			return err
+		}
 	}
 	return errors.Join(checkIDs("lacking", m.Lacking, MaxPayload/idspace.Size), checkSet("wants", m.Wants))
 }

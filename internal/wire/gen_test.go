@@ -539,7 +539,8 @@ var bodies = map[string]*rapid.Generator[wire.Body]{
 		return &wire.ServersHeader{Seq: rapid.Uint64Max(1<<56).Draw(t, "seq"), Held: rapid.SliceOfN(rapid.Uint64Max(1<<56), 4, 4).Draw(t, "held")}
 	}),
 	"ServersGossip": rapid.Custom(func(t *rapid.T) wire.Body {
-		return &wire.ServersGossip{Guid: anyID.Draw(t, "guid"), Sender: anyID.Draw(t, "sender"), Has: rapid.SliceOfN(rapid.Uint64Max(1<<56), 2, 2).Draw(t, "has")}
+		return &wire.ServersGossip{Guid: anyID.Draw(t, "guid"), Sender: anyID.Draw(t, "sender"), Has: rapid.SliceOfN(rapid.Uint64Max(1<<56), 2, 2).Draw(t, "has"),
+			More: []*wire.ServersDigest{{Guid: anyID.Draw(t, "other guid"), Sender: anyID.Draw(t, "other sender"), Has: []uint64{1, 2}}}}
 	}),
 	"StoreRequest": rapid.Custom(func(t *rapid.T) wire.Body {
 		guid := rapid.SliceOfN(rapid.Byte(), idspace.Size, idspace.Size)

@@ -46,6 +46,7 @@ const (
 	MaxRecent     = 64        // recent update IDs in the state of a register
 	MaxRegister   = 48 << 10  // bytes in the value of a register
 	MaxServers    = 1024      // servers in one ServersReply, and message IDs in one ServersMessage
+	MaxDigests    = 127       // further streams in one ServersGossip
 	MaxGone       = 16        // dead nodes listed in one multicast
 
 	MaxClocks      = 1 << 15  // clocks (one per writer) in a MergedValue

@@ -6681,10 +6681,14 @@ type ServersMessage struct {
 	Header        []byte   `protobuf:"bytes,8,opt,name=header,proto3" json:"header,omitempty"`
 	Key           []byte   `protobuf:"bytes,9,opt,name=key,proto3" json:"key,omitempty"`
 	Signature     []byte   `protobuf:"bytes,10,opt,name=signature,proto3" json:"signature,omitempty"`
-	Settled       []uint64 `protobuf:"varint,11,rep,packed,name=settled,proto3" json:"settled,omitempty"`         // a set: the earlier messages that all known servers have
-	QuietMs       uint32   `protobuf:"varint,12,opt,name=quiet_ms,json=quietMs,proto3" json:"quiet_ms,omitempty"` // how long a server waits for this message to be settled before it gossips
-	ToAll         bool     `protobuf:"varint,13,opt,name=to_all,json=toAll,proto3" json:"to_all,omitempty"`       // the roots do not know all servers
-	AgeMs         uint32   `protobuf:"varint,14,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`       // if a server may have relayed the message: the time since its call began
+	Settled       []uint64 `protobuf:"varint,11,rep,packed,name=settled,proto3" json:"settled,omitempty"`               // a set: the earlier messages that all known servers have
+	QuietMs       uint32   `protobuf:"varint,12,opt,name=quiet_ms,json=quietMs,proto3" json:"quiet_ms,omitempty"`       // how long the sender must be silent before a server gossips
+	ToAll         bool     `protobuf:"varint,13,opt,name=to_all,json=toAll,proto3" json:"to_all,omitempty"`             // the roots do not know all servers
+	AgeMs         uint32   `protobuf:"varint,14,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`             // if a server may have relayed the message: the time since its call began
+	Run           uint32   `protobuf:"fixed32,15,opt,name=run,proto3" json:"run,omitempty"`                             // changes when the sender restarts
+	HelpBelow     uint64   `protobuf:"varint,16,opt,name=help_below,json=helpBelow,proto3" json:"help_below,omitempty"` // the sender asks for help with the unsettled messages below this number
+	Repair        bool     `protobuf:"varint,17,opt,name=repair,proto3" json:"repair,omitempty"`                        // the call has returned
+	Subscribed    bool     `protobuf:"varint,18,opt,name=subscribed,proto3" json:"subscribed,omitempty"`                // the receiver was a known server when the call began
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6817,16 +6821,46 @@ func (x *ServersMessage) GetAgeMs() uint32 {
 	return 0
 }
 
+func (x *ServersMessage) GetRun() uint32 {
+	if x != nil {
+		return x.Run
+	}
+	return 0
+}
+
+func (x *ServersMessage) GetHelpBelow() uint64 {
+	if x != nil {
+		return x.HelpBelow
+	}
+	return 0
+}
+
+func (x *ServersMessage) GetRepair() bool {
+	if x != nil {
+		return x.Repair
+	}
+	return false
+}
+
+func (x *ServersMessage) GetSubscribed() bool {
+	if x != nil {
+		return x.Subscribed
+	}
+	return false
+}
+
 // ServersHeader places a ServersMessage among those of its sender to the object. A set of sequence
 // numbers is encoded as the differences between the consecutive bounds of its runs.
 type ServersHeader struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
-	First         uint64                 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"`                 // the first number of the sender's run
-	Running       []uint64               `protobuf:"varint,3,rep,packed,name=running,proto3" json:"running,omitempty"`      // a set: the earlier messages whose calls had not returned
-	Held          []uint64               `protobuf:"varint,4,rep,packed,name=held,proto3" json:"held,omitempty"`            // a set: the predecessors that a server can still get
-	SentMs        uint64                 `protobuf:"varint,5,opt,name=sent_ms,json=sentMs,proto3" json:"sent_ms,omitempty"` // Unix time
-	KeepMs        uint32                 `protobuf:"varint,6,opt,name=keep_ms,json=keepMs,proto3" json:"keep_ms,omitempty"` // how long servers may relay the message
+	First         uint64                 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"`                          // the first number of the sender's run
+	Running       []uint64               `protobuf:"varint,3,rep,packed,name=running,proto3" json:"running,omitempty"`               // a set: the earlier messages whose calls had not returned
+	Held          []uint64               `protobuf:"varint,4,rep,packed,name=held,proto3" json:"held,omitempty"`                     // a set: the predecessors that a server can still get
+	SentMs        uint64                 `protobuf:"varint,5,opt,name=sent_ms,json=sentMs,proto3" json:"sent_ms,omitempty"`          // Unix time
+	KeepMs        uint32                 `protobuf:"varint,6,opt,name=keep_ms,json=keepMs,proto3" json:"keep_ms,omitempty"`          // how long servers may relay the message
+	TimeoutMs     uint32                 `protobuf:"varint,7,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"` // of the call
+	Unknown       []uint64               `protobuf:"varint,8,rep,packed,name=unknown,proto3" json:"unknown,omitempty"`               // a set: numbers that an earlier run may or may not have used
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6903,6 +6937,20 @@ func (x *ServersHeader) GetKeepMs() uint32 {
 	return 0
 }
 
+func (x *ServersHeader) GetTimeoutMs() uint32 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
+func (x *ServersHeader) GetUnknown() []uint64 {
+	if x != nil {
+		return x.Unknown
+	}
+	return nil
+}
+
 // ServersGossip is a relayed message, a digest if it has a sender, or else a notice of the sender.
 type ServersGossip struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6912,6 +6960,7 @@ type ServersGossip struct {
 	Sender        []byte                 `protobuf:"bytes,4,opt,name=sender,proto3" json:"sender,omitempty"`
 	Has           []uint64               `protobuf:"varint,5,rep,packed,name=has,proto3" json:"has,omitempty"`         // a set: the messages of sender that can be relayed
 	Settled       []uint64               `protobuf:"varint,6,rep,packed,name=settled,proto3" json:"settled,omitempty"` // as in ServersMessage
+	More          []*ServersDigest       `protobuf:"bytes,7,rep,name=more,proto3" json:"more,omitempty"`               // further streams that a digest covers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6988,6 +7037,135 @@ func (x *ServersGossip) GetSettled() []uint64 {
 	return nil
 }
 
+func (x *ServersGossip) GetMore() []*ServersDigest {
+	if x != nil {
+		return x.More
+	}
+	return nil
+}
+
+// ServersDigest lists the messages of one sender to one object that can be relayed.
+type ServersDigest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Guid          []byte                 `protobuf:"bytes,1,opt,name=guid,proto3" json:"guid,omitempty"`
+	App           string                 `protobuf:"bytes,2,opt,name=app,proto3" json:"app,omitempty"`
+	Sender        []byte                 `protobuf:"bytes,3,opt,name=sender,proto3" json:"sender,omitempty"`
+	Has           []uint64               `protobuf:"varint,4,rep,packed,name=has,proto3" json:"has,omitempty"` // a set
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServersDigest) Reset() {
+	*x = ServersDigest{}
+	mi := &file_wire_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServersDigest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServersDigest) ProtoMessage() {}
+
+func (x *ServersDigest) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServersDigest.ProtoReflect.Descriptor instead.
+func (*ServersDigest) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *ServersDigest) GetGuid() []byte {
+	if x != nil {
+		return x.Guid
+	}
+	return nil
+}
+
+func (x *ServersDigest) GetApp() string {
+	if x != nil {
+		return x.App
+	}
+	return ""
+}
+
+func (x *ServersDigest) GetSender() []byte {
+	if x != nil {
+		return x.Sender
+	}
+	return nil
+}
+
+func (x *ServersDigest) GetHas() []uint64 {
+	if x != nil {
+		return x.Has
+	}
+	return nil
+}
+
+// ServersWants asks for messages of a ServersDigest.
+type ServersWants struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint32                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`        // in ServersGossip.more
+	Wants         []uint64               `protobuf:"varint,2,rep,packed,name=wants,proto3" json:"wants,omitempty"` // a set
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServersWants) Reset() {
+	*x = ServersWants{}
+	mi := &file_wire_proto_msgTypes[73]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServersWants) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServersWants) ProtoMessage() {}
+
+func (x *ServersWants) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[73]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServersWants.ProtoReflect.Descriptor instead.
+func (*ServersWants) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{73}
+}
+
+func (x *ServersWants) GetIndex() uint32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *ServersWants) GetWants() []uint64 {
+	if x != nil {
+		return x.Wants
+	}
+	return nil
+}
+
 // ServersAnswer reports the outcome of a ServersMessage at one or more nodes.
 type ServersAnswer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6997,14 +7175,17 @@ type ServersAnswer struct {
 	MoreFailed    uint32                 `protobuf:"varint,4,opt,name=more_failed,json=moreFailed,proto3" json:"more_failed,omitempty"`
 	Lacking       []byte                 `protobuf:"bytes,5,opt,name=lacking,proto3" json:"lacking,omitempty"`     // servers that lack a message listed in recent
 	Wants         []uint64               `protobuf:"varint,6,rep,packed,name=wants,proto3" json:"wants,omitempty"` // a set: the messages that one server asks for
-	Waiting       bool                   `protobuf:"varint,7,opt,name=waiting,proto3" json:"waiting,omitempty"`    // the message waits for its predecessors
+	Waiting       bool                   `protobuf:"varint,7,opt,name=waiting,proto3" json:"waiting,omitempty"`    // the handler has not started
+	Behind        bool                   `protobuf:"varint,8,opt,name=behind,proto3" json:"behind,omitempty"`      // the server is catching up, so the call should not wait for it
+	MoreWants     []*ServersWants        `protobuf:"bytes,9,rep,name=more_wants,json=moreWants,proto3" json:"more_wants,omitempty"`
+	WorkMs        uint32                 `protobuf:"varint,10,opt,name=work_ms,json=workMs,proto3" json:"work_ms,omitempty"` // with to_all: the longest time that a server has taken to answer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ServersAnswer) Reset() {
 	*x = ServersAnswer{}
-	mi := &file_wire_proto_msgTypes[72]
+	mi := &file_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7016,7 +7197,7 @@ func (x *ServersAnswer) String() string {
 func (*ServersAnswer) ProtoMessage() {}
 
 func (x *ServersAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[72]
+	mi := &file_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7029,7 +7210,7 @@ func (x *ServersAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersAnswer.ProtoReflect.Descriptor instead.
 func (*ServersAnswer) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ServersAnswer) GetHandled() []byte {
@@ -7081,6 +7262,27 @@ func (x *ServersAnswer) GetWaiting() bool {
 	return false
 }
 
+func (x *ServersAnswer) GetBehind() bool {
+	if x != nil {
+		return x.Behind
+	}
+	return false
+}
+
+func (x *ServersAnswer) GetMoreWants() []*ServersWants {
+	if x != nil {
+		return x.MoreWants
+	}
+	return nil
+}
+
+func (x *ServersAnswer) GetWorkMs() uint32 {
+	if x != nil {
+		return x.WorkMs
+	}
+	return 0
+}
+
 // Ballot identifies an attempt to change a register. Ballots are ordered by number, then by the
 // proposer's random ID in by.
 type Ballot struct {
@@ -7093,7 +7295,7 @@ type Ballot struct {
 
 func (x *Ballot) Reset() {
 	*x = Ballot{}
-	mi := &file_wire_proto_msgTypes[73]
+	mi := &file_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7105,7 +7307,7 @@ func (x *Ballot) String() string {
 func (*Ballot) ProtoMessage() {}
 
 func (x *Ballot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[73]
+	mi := &file_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7118,7 +7320,7 @@ func (x *Ballot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ballot.ProtoReflect.Descriptor instead.
 func (*Ballot) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Ballot) GetNumber() uint64 {
@@ -7149,7 +7351,7 @@ type RegisterState struct {
 
 func (x *RegisterState) Reset() {
 	*x = RegisterState{}
-	mi := &file_wire_proto_msgTypes[74]
+	mi := &file_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7161,7 +7363,7 @@ func (x *RegisterState) String() string {
 func (*RegisterState) ProtoMessage() {}
 
 func (x *RegisterState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[74]
+	mi := &file_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7174,7 +7376,7 @@ func (x *RegisterState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterState.ProtoReflect.Descriptor instead.
 func (*RegisterState) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RegisterState) GetVersion() uint64 {
@@ -7224,7 +7426,7 @@ type RegisterRecord struct {
 
 func (x *RegisterRecord) Reset() {
 	*x = RegisterRecord{}
-	mi := &file_wire_proto_msgTypes[75]
+	mi := &file_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7236,7 +7438,7 @@ func (x *RegisterRecord) String() string {
 func (*RegisterRecord) ProtoMessage() {}
 
 func (x *RegisterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[75]
+	mi := &file_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7249,7 +7451,7 @@ func (x *RegisterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRecord.ProtoReflect.Descriptor instead.
 func (*RegisterRecord) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RegisterRecord) GetPromised() *Ballot {
@@ -7287,7 +7489,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_wire_proto_msgTypes[76]
+	mi := &file_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7299,7 +7501,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[76]
+	mi := &file_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7312,7 +7514,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RegisterRequest) GetName() string {
@@ -7353,7 +7555,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_wire_proto_msgTypes[77]
+	mi := &file_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7365,7 +7567,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[77]
+	mi := &file_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7378,7 +7580,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *RegisterReply) GetRefused() bool {
@@ -7409,7 +7611,7 @@ type GuestReply struct {
 
 func (x *GuestReply) Reset() {
 	*x = GuestReply{}
-	mi := &file_wire_proto_msgTypes[78]
+	mi := &file_wire_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7421,7 +7623,7 @@ func (x *GuestReply) String() string {
 func (*GuestReply) ProtoMessage() {}
 
 func (x *GuestReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[78]
+	mi := &file_wire_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7434,7 +7636,7 @@ func (x *GuestReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReply.ProtoReflect.Descriptor instead.
 func (*GuestReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *GuestReply) GetSelf() bool {
@@ -7471,7 +7673,7 @@ type GuestWord struct {
 
 func (x *GuestWord) Reset() {
 	*x = GuestWord{}
-	mi := &file_wire_proto_msgTypes[79]
+	mi := &file_wire_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7483,7 +7685,7 @@ func (x *GuestWord) String() string {
 func (*GuestWord) ProtoMessage() {}
 
 func (x *GuestWord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[79]
+	mi := &file_wire_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7496,7 +7698,7 @@ func (x *GuestWord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestWord.ProtoReflect.Descriptor instead.
 func (*GuestWord) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{79}
+	return file_wire_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *GuestWord) GetPayload() []byte {
@@ -7534,7 +7736,7 @@ type StoreRequest struct {
 
 func (x *StoreRequest) Reset() {
 	*x = StoreRequest{}
-	mi := &file_wire_proto_msgTypes[80]
+	mi := &file_wire_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7546,7 +7748,7 @@ func (x *StoreRequest) String() string {
 func (*StoreRequest) ProtoMessage() {}
 
 func (x *StoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[80]
+	mi := &file_wire_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7559,7 +7761,7 @@ func (x *StoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreRequest.ProtoReflect.Descriptor instead.
 func (*StoreRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{80}
+	return file_wire_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *StoreRequest) GetApp() string {
@@ -7603,7 +7805,7 @@ type StoreReply struct {
 
 func (x *StoreReply) Reset() {
 	*x = StoreReply{}
-	mi := &file_wire_proto_msgTypes[81]
+	mi := &file_wire_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7615,7 +7817,7 @@ func (x *StoreReply) String() string {
 func (*StoreReply) ProtoMessage() {}
 
 func (x *StoreReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[81]
+	mi := &file_wire_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7628,7 +7830,7 @@ func (x *StoreReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreReply.ProtoReflect.Descriptor instead.
 func (*StoreReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{81}
+	return file_wire_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *StoreReply) GetList() []byte {
@@ -7659,7 +7861,7 @@ type StoreList struct {
 
 func (x *StoreList) Reset() {
 	*x = StoreList{}
-	mi := &file_wire_proto_msgTypes[82]
+	mi := &file_wire_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7671,7 +7873,7 @@ func (x *StoreList) String() string {
 func (*StoreList) ProtoMessage() {}
 
 func (x *StoreList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[82]
+	mi := &file_wire_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7684,7 +7886,7 @@ func (x *StoreList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreList.ProtoReflect.Descriptor instead.
 func (*StoreList) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{82}
+	return file_wire_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *StoreList) GetUrls() []string {
@@ -7724,7 +7926,7 @@ type CatalogUpdate struct {
 
 func (x *CatalogUpdate) Reset() {
 	*x = CatalogUpdate{}
-	mi := &file_wire_proto_msgTypes[83]
+	mi := &file_wire_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7736,7 +7938,7 @@ func (x *CatalogUpdate) String() string {
 func (*CatalogUpdate) ProtoMessage() {}
 
 func (x *CatalogUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[83]
+	mi := &file_wire_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7749,7 +7951,7 @@ func (x *CatalogUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogUpdate.ProtoReflect.Descriptor instead.
 func (*CatalogUpdate) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{83}
+	return file_wire_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *CatalogUpdate) GetServer() *SignedRecord {
@@ -7824,7 +8026,7 @@ type CatalogSegment struct {
 
 func (x *CatalogSegment) Reset() {
 	*x = CatalogSegment{}
-	mi := &file_wire_proto_msgTypes[84]
+	mi := &file_wire_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7836,7 +8038,7 @@ func (x *CatalogSegment) String() string {
 func (*CatalogSegment) ProtoMessage() {}
 
 func (x *CatalogSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[84]
+	mi := &file_wire_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7849,7 +8051,7 @@ func (x *CatalogSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogSegment.ProtoReflect.Descriptor instead.
 func (*CatalogSegment) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{84}
+	return file_wire_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CatalogSegment) GetId() uint64 {
@@ -7901,7 +8103,7 @@ type CatalogReply struct {
 
 func (x *CatalogReply) Reset() {
 	*x = CatalogReply{}
-	mi := &file_wire_proto_msgTypes[85]
+	mi := &file_wire_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7913,7 +8115,7 @@ func (x *CatalogReply) String() string {
 func (*CatalogReply) ProtoMessage() {}
 
 func (x *CatalogReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[85]
+	mi := &file_wire_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7926,7 +8128,7 @@ func (x *CatalogReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogReply.ProtoReflect.Descriptor instead.
 func (*CatalogReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{85}
+	return file_wire_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CatalogReply) GetUnknownSession() bool {
@@ -8484,7 +8686,7 @@ const file_wire_proto_rawDesc = "" +
 	"\aclients\x18\x02 \x01(\fR\aclients\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\x12\x16\n" +
 	"\x06silent\x18\x04 \x01(\fR\x06silent\x12\x14\n" +
-	"\x05doubt\x18\x05 \x01(\rR\x05doubt\"\xd9\x02\n" +
+	"\x05doubt\x18\x05 \x01(\rR\x05doubt\"\xc2\x03\n" +
 	"\x0eServersMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\fR\x04guid\x12\x10\n" +
@@ -8500,21 +8702,40 @@ const file_wire_proto_rawDesc = "" +
 	"\asettled\x18\v \x03(\x04R\asettled\x12\x19\n" +
 	"\bquiet_ms\x18\f \x01(\rR\aquietMs\x12\x15\n" +
 	"\x06to_all\x18\r \x01(\bR\x05toAll\x12\x15\n" +
-	"\x06age_ms\x18\x0e \x01(\rR\x05ageMs\"\x97\x01\n" +
+	"\x06age_ms\x18\x0e \x01(\rR\x05ageMs\x12\x10\n" +
+	"\x03run\x18\x0f \x01(\aR\x03run\x12\x1d\n" +
+	"\n" +
+	"help_below\x18\x10 \x01(\x04R\thelpBelow\x12\x16\n" +
+	"\x06repair\x18\x11 \x01(\bR\x06repair\x12\x1e\n" +
+	"\n" +
+	"subscribed\x18\x12 \x01(\bR\n" +
+	"subscribed\"\xd0\x01\n" +
 	"\rServersHeader\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x18\n" +
 	"\arunning\x18\x03 \x03(\x04R\arunning\x12\x12\n" +
 	"\x04held\x18\x04 \x03(\x04R\x04held\x12\x17\n" +
 	"\asent_ms\x18\x05 \x01(\x04R\x06sentMs\x12\x17\n" +
-	"\akeep_ms\x18\x06 \x01(\rR\x06keepMs\"\x93\x01\n" +
+	"\akeep_ms\x18\x06 \x01(\rR\x06keepMs\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\a \x01(\rR\ttimeoutMs\x12\x18\n" +
+	"\aunknown\x18\b \x03(\x04R\aunknown\"\xc8\x01\n" +
 	"\rServersGossip\x12\x18\n" +
 	"\arelayed\x18\x01 \x01(\fR\arelayed\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\fR\x04guid\x12\x10\n" +
 	"\x03app\x18\x03 \x01(\tR\x03app\x12\x16\n" +
 	"\x06sender\x18\x04 \x01(\fR\x06sender\x12\x10\n" +
 	"\x03has\x18\x05 \x03(\x04R\x03has\x12\x18\n" +
-	"\asettled\x18\x06 \x03(\x04R\asettled\"\xcf\x01\n" +
+	"\asettled\x18\x06 \x03(\x04R\asettled\x123\n" +
+	"\x04more\x18\a \x03(\v2\x1f.tapestry.wire.v1.ServersDigestR\x04more\"_\n" +
+	"\rServersDigest\x12\x12\n" +
+	"\x04guid\x18\x01 \x01(\fR\x04guid\x12\x10\n" +
+	"\x03app\x18\x02 \x01(\tR\x03app\x12\x16\n" +
+	"\x06sender\x18\x03 \x01(\fR\x06sender\x12\x10\n" +
+	"\x03has\x18\x04 \x03(\x04R\x03has\":\n" +
+	"\fServersWants\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\rR\x05index\x12\x14\n" +
+	"\x05wants\x18\x02 \x03(\x04R\x05wants\"\xbf\x02\n" +
 	"\rServersAnswer\x12\x18\n" +
 	"\ahandled\x18\x01 \x01(\fR\ahandled\x12\x16\n" +
 	"\x06failed\x18\x02 \x01(\fR\x06failed\x12!\n" +
@@ -8523,7 +8744,12 @@ const file_wire_proto_rawDesc = "" +
 	"moreFailed\x12\x18\n" +
 	"\alacking\x18\x05 \x01(\fR\alacking\x12\x14\n" +
 	"\x05wants\x18\x06 \x03(\x04R\x05wants\x12\x18\n" +
-	"\awaiting\x18\a \x01(\bR\awaiting\"0\n" +
+	"\awaiting\x18\a \x01(\bR\awaiting\x12\x16\n" +
+	"\x06behind\x18\b \x01(\bR\x06behind\x12=\n" +
+	"\n" +
+	"more_wants\x18\t \x03(\v2\x1e.tapestry.wire.v1.ServersWantsR\tmoreWants\x12\x17\n" +
+	"\awork_ms\x18\n" +
+	" \x01(\rR\x06workMs\"0\n" +
 	"\x06Ballot\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\fR\x02by\"\x85\x01\n" +
@@ -8658,7 +8884,7 @@ func file_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
+var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 88)
 var file_wire_proto_goTypes = []any{
 	(Use)(0),                 // 0: tapestry.wire.v1.Use
 	(Finding)(0),             // 1: tapestry.wire.v1.Finding
@@ -8739,125 +8965,129 @@ var file_wire_proto_goTypes = []any{
 	(*ServersMessage)(nil),   // 76: tapestry.wire.v1.ServersMessage
 	(*ServersHeader)(nil),    // 77: tapestry.wire.v1.ServersHeader
 	(*ServersGossip)(nil),    // 78: tapestry.wire.v1.ServersGossip
-	(*ServersAnswer)(nil),    // 79: tapestry.wire.v1.ServersAnswer
-	(*Ballot)(nil),           // 80: tapestry.wire.v1.Ballot
-	(*RegisterState)(nil),    // 81: tapestry.wire.v1.RegisterState
-	(*RegisterRecord)(nil),   // 82: tapestry.wire.v1.RegisterRecord
-	(*RegisterRequest)(nil),  // 83: tapestry.wire.v1.RegisterRequest
-	(*RegisterReply)(nil),    // 84: tapestry.wire.v1.RegisterReply
-	(*GuestReply)(nil),       // 85: tapestry.wire.v1.GuestReply
-	(*GuestWord)(nil),        // 86: tapestry.wire.v1.GuestWord
-	(*StoreRequest)(nil),     // 87: tapestry.wire.v1.StoreRequest
-	(*StoreReply)(nil),       // 88: tapestry.wire.v1.StoreReply
-	(*StoreList)(nil),        // 89: tapestry.wire.v1.StoreList
-	(*CatalogUpdate)(nil),    // 90: tapestry.wire.v1.CatalogUpdate
-	(*CatalogSegment)(nil),   // 91: tapestry.wire.v1.CatalogSegment
-	(*CatalogReply)(nil),     // 92: tapestry.wire.v1.CatalogReply
+	(*ServersDigest)(nil),    // 79: tapestry.wire.v1.ServersDigest
+	(*ServersWants)(nil),     // 80: tapestry.wire.v1.ServersWants
+	(*ServersAnswer)(nil),    // 81: tapestry.wire.v1.ServersAnswer
+	(*Ballot)(nil),           // 82: tapestry.wire.v1.Ballot
+	(*RegisterState)(nil),    // 83: tapestry.wire.v1.RegisterState
+	(*RegisterRecord)(nil),   // 84: tapestry.wire.v1.RegisterRecord
+	(*RegisterRequest)(nil),  // 85: tapestry.wire.v1.RegisterRequest
+	(*RegisterReply)(nil),    // 86: tapestry.wire.v1.RegisterReply
+	(*GuestReply)(nil),       // 87: tapestry.wire.v1.GuestReply
+	(*GuestWord)(nil),        // 88: tapestry.wire.v1.GuestWord
+	(*StoreRequest)(nil),     // 89: tapestry.wire.v1.StoreRequest
+	(*StoreReply)(nil),       // 90: tapestry.wire.v1.StoreReply
+	(*StoreList)(nil),        // 91: tapestry.wire.v1.StoreList
+	(*CatalogUpdate)(nil),    // 92: tapestry.wire.v1.CatalogUpdate
+	(*CatalogSegment)(nil),   // 93: tapestry.wire.v1.CatalogSegment
+	(*CatalogReply)(nil),     // 94: tapestry.wire.v1.CatalogReply
 }
 var file_wire_proto_depIdxs = []int32{
-	14, // 0: tapestry.wire.v1.Frame.hello:type_name -> tapestry.wire.v1.Hello
-	15, // 1: tapestry.wire.v1.Frame.beacon:type_name -> tapestry.wire.v1.Beacon
-	16, // 2: tapestry.wire.v1.Frame.beacon_ack:type_name -> tapestry.wire.v1.BeaconAck
-	17, // 3: tapestry.wire.v1.Frame.unlink:type_name -> tapestry.wire.v1.Unlink
-	18, // 4: tapestry.wire.v1.Frame.leave:type_name -> tapestry.wire.v1.Leave
-	19, // 5: tapestry.wire.v1.Frame.leaf_set:type_name -> tapestry.wire.v1.LeafSet
-	20, // 6: tapestry.wire.v1.Frame.row:type_name -> tapestry.wire.v1.Row
-	21, // 7: tapestry.wire.v1.Frame.record_request:type_name -> tapestry.wire.v1.RecordRequest
-	22, // 8: tapestry.wire.v1.Frame.records:type_name -> tapestry.wire.v1.Records
-	49, // 9: tapestry.wire.v1.Frame.routed:type_name -> tapestry.wire.v1.Routed
-	50, // 10: tapestry.wire.v1.Frame.ack:type_name -> tapestry.wire.v1.Ack
-	23, // 11: tapestry.wire.v1.Frame.multicast:type_name -> tapestry.wire.v1.Multicast
-	26, // 12: tapestry.wire.v1.Frame.multicast_ack:type_name -> tapestry.wire.v1.MulticastAck
-	29, // 13: tapestry.wire.v1.Frame.inserted:type_name -> tapestry.wire.v1.Inserted
-	30, // 14: tapestry.wire.v1.Frame.strangers:type_name -> tapestry.wire.v1.Strangers
-	31, // 15: tapestry.wire.v1.Frame.witness:type_name -> tapestry.wire.v1.Witness
-	32, // 16: tapestry.wire.v1.Frame.witness_reply:type_name -> tapestry.wire.v1.WitnessReply
-	33, // 17: tapestry.wire.v1.Frame.indirect_probe:type_name -> tapestry.wire.v1.IndirectProbe
-	34, // 18: tapestry.wire.v1.Frame.indirect_ack:type_name -> tapestry.wire.v1.IndirectAck
-	35, // 19: tapestry.wire.v1.Frame.refresh:type_name -> tapestry.wire.v1.Refresh
-	36, // 20: tapestry.wire.v1.Frame.refresh_reply:type_name -> tapestry.wire.v1.RefreshReply
-	37, // 21: tapestry.wire.v1.Frame.listing:type_name -> tapestry.wire.v1.Listing
-	38, // 22: tapestry.wire.v1.Frame.wanted:type_name -> tapestry.wire.v1.Wanted
-	40, // 23: tapestry.wire.v1.Frame.deposit:type_name -> tapestry.wire.v1.Deposit
-	41, // 24: tapestry.wire.v1.Frame.placed:type_name -> tapestry.wire.v1.Placed
-	42, // 25: tapestry.wire.v1.Frame.offer:type_name -> tapestry.wire.v1.Offer
-	44, // 26: tapestry.wire.v1.Frame.receipt:type_name -> tapestry.wire.v1.Receipt
-	47, // 27: tapestry.wire.v1.Frame.slice:type_name -> tapestry.wire.v1.Slice
-	8,  // 28: tapestry.wire.v1.NodeRecord.admission:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 29: tapestry.wire.v1.BatchPart.header:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 30: tapestry.wire.v1.Hello.record:type_name -> tapestry.wire.v1.SignedRecord
-	0,  // 31: tapestry.wire.v1.Beacon.use:type_name -> tapestry.wire.v1.Use
-	8,  // 32: tapestry.wire.v1.Records.records:type_name -> tapestry.wire.v1.SignedRecord
-	24, // 33: tapestry.wire.v1.Multicast.insertion:type_name -> tapestry.wire.v1.Insertion
-	25, // 34: tapestry.wire.v1.Multicast.announcement:type_name -> tapestry.wire.v1.Announcement
-	25, // 35: tapestry.wire.v1.Multicast.question:type_name -> tapestry.wire.v1.Announcement
-	8,  // 36: tapestry.wire.v1.Insertion.record:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 37: tapestry.wire.v1.Announcement.origin:type_name -> tapestry.wire.v1.SignedRecord
-	28, // 38: tapestry.wire.v1.MulticastAck.unanswered:type_name -> tapestry.wire.v1.Unanswered
-	27, // 39: tapestry.wire.v1.MulticastAck.sources:type_name -> tapestry.wire.v1.Source
-	8,  // 40: tapestry.wire.v1.WitnessReply.named:type_name -> tapestry.wire.v1.SignedRecord
-	1,  // 41: tapestry.wire.v1.IndirectAck.finding:type_name -> tapestry.wire.v1.Finding
-	2,  // 42: tapestry.wire.v1.Listing.copy:type_name -> tapestry.wire.v1.Copy
-	39, // 43: tapestry.wire.v1.Listing.pulse:type_name -> tapestry.wire.v1.Pulse
-	2,  // 44: tapestry.wire.v1.Wanted.copy:type_name -> tapestry.wire.v1.Copy
-	8,  // 45: tapestry.wire.v1.Deposit.server:type_name -> tapestry.wire.v1.SignedRecord
-	2,  // 46: tapestry.wire.v1.Deposit.copy:type_name -> tapestry.wire.v1.Copy
-	39, // 47: tapestry.wire.v1.Deposit.pulse:type_name -> tapestry.wire.v1.Pulse
-	48, // 48: tapestry.wire.v1.Deposit.laid:type_name -> tapestry.wire.v1.Laid
-	12, // 49: tapestry.wire.v1.Deposit.parts:type_name -> tapestry.wire.v1.BatchPart
-	8,  // 50: tapestry.wire.v1.Offer.server:type_name -> tapestry.wire.v1.SignedRecord
-	2,  // 51: tapestry.wire.v1.Offer.copy:type_name -> tapestry.wire.v1.Copy
-	39, // 52: tapestry.wire.v1.Offer.pulse:type_name -> tapestry.wire.v1.Pulse
-	43, // 53: tapestry.wire.v1.Offer.ranges:type_name -> tapestry.wire.v1.OfferedRange
-	8,  // 54: tapestry.wire.v1.OfferedRange.header:type_name -> tapestry.wire.v1.SignedRecord
-	45, // 55: tapestry.wire.v1.Receipt.states:type_name -> tapestry.wire.v1.RangeState
-	46, // 56: tapestry.wire.v1.Receipt.pulls:type_name -> tapestry.wire.v1.Pull
-	5,  // 57: tapestry.wire.v1.RangeState.limit:type_name -> tapestry.wire.v1.Limit
-	8,  // 58: tapestry.wire.v1.Laid.pointer:type_name -> tapestry.wire.v1.SignedRecord
-	3,  // 59: tapestry.wire.v1.Routed.body_kind:type_name -> tapestry.wire.v1.BodyKind
-	51, // 60: tapestry.wire.v1.Routed.notes:type_name -> tapestry.wire.v1.HopNote
-	4,  // 61: tapestry.wire.v1.Routed.refusal:type_name -> tapestry.wire.v1.Refusal
-	5,  // 62: tapestry.wire.v1.Routed.limit:type_name -> tapestry.wire.v1.Limit
-	6,  // 63: tapestry.wire.v1.HopNote.rule:type_name -> tapestry.wire.v1.Rule
-	8,  // 64: tapestry.wire.v1.Join.record:type_name -> tapestry.wire.v1.SignedRecord
-	54, // 65: tapestry.wire.v1.Join.lent:type_name -> tapestry.wire.v1.Loan
-	8,  // 66: tapestry.wire.v1.JoinReply.records:type_name -> tapestry.wire.v1.SignedRecord
-	54, // 67: tapestry.wire.v1.JoinReply.lent:type_name -> tapestry.wire.v1.Loan
-	8,  // 68: tapestry.wire.v1.Loan.lender:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 69: tapestry.wire.v1.SelfProbe.record:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 70: tapestry.wire.v1.SelfProbeReply.leaves:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 71: tapestry.wire.v1.SelfProbeReply.rows:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 72: tapestry.wire.v1.Publish.pointer:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 73: tapestry.wire.v1.Publish.server:type_name -> tapestry.wire.v1.SignedRecord
-	39, // 74: tapestry.wire.v1.Publish.pulse:type_name -> tapestry.wire.v1.Pulse
-	63, // 75: tapestry.wire.v1.LocateReply.replicas:type_name -> tapestry.wire.v1.FoundReplica
-	8,  // 76: tapestry.wire.v1.LocateReply.nearest:type_name -> tapestry.wire.v1.SignedRecord
-	62, // 77: tapestry.wire.v1.LocateReply.confirmed:type_name -> tapestry.wire.v1.ConfirmedReplica
-	8,  // 78: tapestry.wire.v1.LocateReply.testimony:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 79: tapestry.wire.v1.FoundReplica.pointer:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 80: tapestry.wire.v1.FoundReplica.server:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 81: tapestry.wire.v1.AppMessage.origin:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 82: tapestry.wire.v1.StreamHello.admission:type_name -> tapestry.wire.v1.SignedRecord
-	68, // 83: tapestry.wire.v1.ValueRequest.page:type_name -> tapestry.wire.v1.ValuePage
-	68, // 84: tapestry.wire.v1.ValueReply.page:type_name -> tapestry.wire.v1.ValuePage
-	71, // 85: tapestry.wire.v1.MergedValue.clocks:type_name -> tapestry.wire.v1.Clock
-	28, // 86: tapestry.wire.v1.GatherReply.unanswered:type_name -> tapestry.wire.v1.Unanswered
-	80, // 87: tapestry.wire.v1.RegisterRecord.promised:type_name -> tapestry.wire.v1.Ballot
-	80, // 88: tapestry.wire.v1.RegisterRecord.accepted:type_name -> tapestry.wire.v1.Ballot
-	81, // 89: tapestry.wire.v1.RegisterRecord.state:type_name -> tapestry.wire.v1.RegisterState
-	80, // 90: tapestry.wire.v1.RegisterRequest.ballot:type_name -> tapestry.wire.v1.Ballot
-	81, // 91: tapestry.wire.v1.RegisterRequest.state:type_name -> tapestry.wire.v1.RegisterState
-	80, // 92: tapestry.wire.v1.RegisterRequest.next:type_name -> tapestry.wire.v1.Ballot
-	82, // 93: tapestry.wire.v1.RegisterReply.record:type_name -> tapestry.wire.v1.RegisterRecord
-	86, // 94: tapestry.wire.v1.GuestReply.words:type_name -> tapestry.wire.v1.GuestWord
-	8,  // 95: tapestry.wire.v1.CatalogUpdate.server:type_name -> tapestry.wire.v1.SignedRecord
-	91, // 96: tapestry.wire.v1.CatalogUpdate.segments:type_name -> tapestry.wire.v1.CatalogSegment
-	8,  // 97: tapestry.wire.v1.CatalogSegment.header:type_name -> tapestry.wire.v1.SignedRecord
-	98, // [98:98] is the sub-list for method output_type
-	98, // [98:98] is the sub-list for method input_type
-	98, // [98:98] is the sub-list for extension type_name
-	98, // [98:98] is the sub-list for extension extendee
-	0,  // [0:98] is the sub-list for field type_name
+	14,  // 0: tapestry.wire.v1.Frame.hello:type_name -> tapestry.wire.v1.Hello
+	15,  // 1: tapestry.wire.v1.Frame.beacon:type_name -> tapestry.wire.v1.Beacon
+	16,  // 2: tapestry.wire.v1.Frame.beacon_ack:type_name -> tapestry.wire.v1.BeaconAck
+	17,  // 3: tapestry.wire.v1.Frame.unlink:type_name -> tapestry.wire.v1.Unlink
+	18,  // 4: tapestry.wire.v1.Frame.leave:type_name -> tapestry.wire.v1.Leave
+	19,  // 5: tapestry.wire.v1.Frame.leaf_set:type_name -> tapestry.wire.v1.LeafSet
+	20,  // 6: tapestry.wire.v1.Frame.row:type_name -> tapestry.wire.v1.Row
+	21,  // 7: tapestry.wire.v1.Frame.record_request:type_name -> tapestry.wire.v1.RecordRequest
+	22,  // 8: tapestry.wire.v1.Frame.records:type_name -> tapestry.wire.v1.Records
+	49,  // 9: tapestry.wire.v1.Frame.routed:type_name -> tapestry.wire.v1.Routed
+	50,  // 10: tapestry.wire.v1.Frame.ack:type_name -> tapestry.wire.v1.Ack
+	23,  // 11: tapestry.wire.v1.Frame.multicast:type_name -> tapestry.wire.v1.Multicast
+	26,  // 12: tapestry.wire.v1.Frame.multicast_ack:type_name -> tapestry.wire.v1.MulticastAck
+	29,  // 13: tapestry.wire.v1.Frame.inserted:type_name -> tapestry.wire.v1.Inserted
+	30,  // 14: tapestry.wire.v1.Frame.strangers:type_name -> tapestry.wire.v1.Strangers
+	31,  // 15: tapestry.wire.v1.Frame.witness:type_name -> tapestry.wire.v1.Witness
+	32,  // 16: tapestry.wire.v1.Frame.witness_reply:type_name -> tapestry.wire.v1.WitnessReply
+	33,  // 17: tapestry.wire.v1.Frame.indirect_probe:type_name -> tapestry.wire.v1.IndirectProbe
+	34,  // 18: tapestry.wire.v1.Frame.indirect_ack:type_name -> tapestry.wire.v1.IndirectAck
+	35,  // 19: tapestry.wire.v1.Frame.refresh:type_name -> tapestry.wire.v1.Refresh
+	36,  // 20: tapestry.wire.v1.Frame.refresh_reply:type_name -> tapestry.wire.v1.RefreshReply
+	37,  // 21: tapestry.wire.v1.Frame.listing:type_name -> tapestry.wire.v1.Listing
+	38,  // 22: tapestry.wire.v1.Frame.wanted:type_name -> tapestry.wire.v1.Wanted
+	40,  // 23: tapestry.wire.v1.Frame.deposit:type_name -> tapestry.wire.v1.Deposit
+	41,  // 24: tapestry.wire.v1.Frame.placed:type_name -> tapestry.wire.v1.Placed
+	42,  // 25: tapestry.wire.v1.Frame.offer:type_name -> tapestry.wire.v1.Offer
+	44,  // 26: tapestry.wire.v1.Frame.receipt:type_name -> tapestry.wire.v1.Receipt
+	47,  // 27: tapestry.wire.v1.Frame.slice:type_name -> tapestry.wire.v1.Slice
+	8,   // 28: tapestry.wire.v1.NodeRecord.admission:type_name -> tapestry.wire.v1.SignedRecord
+	8,   // 29: tapestry.wire.v1.BatchPart.header:type_name -> tapestry.wire.v1.SignedRecord
+	8,   // 30: tapestry.wire.v1.Hello.record:type_name -> tapestry.wire.v1.SignedRecord
+	0,   // 31: tapestry.wire.v1.Beacon.use:type_name -> tapestry.wire.v1.Use
+	8,   // 32: tapestry.wire.v1.Records.records:type_name -> tapestry.wire.v1.SignedRecord
+	24,  // 33: tapestry.wire.v1.Multicast.insertion:type_name -> tapestry.wire.v1.Insertion
+	25,  // 34: tapestry.wire.v1.Multicast.announcement:type_name -> tapestry.wire.v1.Announcement
+	25,  // 35: tapestry.wire.v1.Multicast.question:type_name -> tapestry.wire.v1.Announcement
+	8,   // 36: tapestry.wire.v1.Insertion.record:type_name -> tapestry.wire.v1.SignedRecord
+	8,   // 37: tapestry.wire.v1.Announcement.origin:type_name -> tapestry.wire.v1.SignedRecord
+	28,  // 38: tapestry.wire.v1.MulticastAck.unanswered:type_name -> tapestry.wire.v1.Unanswered
+	27,  // 39: tapestry.wire.v1.MulticastAck.sources:type_name -> tapestry.wire.v1.Source
+	8,   // 40: tapestry.wire.v1.WitnessReply.named:type_name -> tapestry.wire.v1.SignedRecord
+	1,   // 41: tapestry.wire.v1.IndirectAck.finding:type_name -> tapestry.wire.v1.Finding
+	2,   // 42: tapestry.wire.v1.Listing.copy:type_name -> tapestry.wire.v1.Copy
+	39,  // 43: tapestry.wire.v1.Listing.pulse:type_name -> tapestry.wire.v1.Pulse
+	2,   // 44: tapestry.wire.v1.Wanted.copy:type_name -> tapestry.wire.v1.Copy
+	8,   // 45: tapestry.wire.v1.Deposit.server:type_name -> tapestry.wire.v1.SignedRecord
+	2,   // 46: tapestry.wire.v1.Deposit.copy:type_name -> tapestry.wire.v1.Copy
+	39,  // 47: tapestry.wire.v1.Deposit.pulse:type_name -> tapestry.wire.v1.Pulse
+	48,  // 48: tapestry.wire.v1.Deposit.laid:type_name -> tapestry.wire.v1.Laid
+	12,  // 49: tapestry.wire.v1.Deposit.parts:type_name -> tapestry.wire.v1.BatchPart
+	8,   // 50: tapestry.wire.v1.Offer.server:type_name -> tapestry.wire.v1.SignedRecord
+	2,   // 51: tapestry.wire.v1.Offer.copy:type_name -> tapestry.wire.v1.Copy
+	39,  // 52: tapestry.wire.v1.Offer.pulse:type_name -> tapestry.wire.v1.Pulse
+	43,  // 53: tapestry.wire.v1.Offer.ranges:type_name -> tapestry.wire.v1.OfferedRange
+	8,   // 54: tapestry.wire.v1.OfferedRange.header:type_name -> tapestry.wire.v1.SignedRecord
+	45,  // 55: tapestry.wire.v1.Receipt.states:type_name -> tapestry.wire.v1.RangeState
+	46,  // 56: tapestry.wire.v1.Receipt.pulls:type_name -> tapestry.wire.v1.Pull
+	5,   // 57: tapestry.wire.v1.RangeState.limit:type_name -> tapestry.wire.v1.Limit
+	8,   // 58: tapestry.wire.v1.Laid.pointer:type_name -> tapestry.wire.v1.SignedRecord
+	3,   // 59: tapestry.wire.v1.Routed.body_kind:type_name -> tapestry.wire.v1.BodyKind
+	51,  // 60: tapestry.wire.v1.Routed.notes:type_name -> tapestry.wire.v1.HopNote
+	4,   // 61: tapestry.wire.v1.Routed.refusal:type_name -> tapestry.wire.v1.Refusal
+	5,   // 62: tapestry.wire.v1.Routed.limit:type_name -> tapestry.wire.v1.Limit
+	6,   // 63: tapestry.wire.v1.HopNote.rule:type_name -> tapestry.wire.v1.Rule
+	8,   // 64: tapestry.wire.v1.Join.record:type_name -> tapestry.wire.v1.SignedRecord
+	54,  // 65: tapestry.wire.v1.Join.lent:type_name -> tapestry.wire.v1.Loan
+	8,   // 66: tapestry.wire.v1.JoinReply.records:type_name -> tapestry.wire.v1.SignedRecord
+	54,  // 67: tapestry.wire.v1.JoinReply.lent:type_name -> tapestry.wire.v1.Loan
+	8,   // 68: tapestry.wire.v1.Loan.lender:type_name -> tapestry.wire.v1.SignedRecord
+	8,   // 69: tapestry.wire.v1.SelfProbe.record:type_name -> tapestry.wire.v1.SignedRecord
+	8,   // 70: tapestry.wire.v1.SelfProbeReply.leaves:type_name -> tapestry.wire.v1.SignedRecord
+	8,   // 71: tapestry.wire.v1.SelfProbeReply.rows:type_name -> tapestry.wire.v1.SignedRecord
+	8,   // 72: tapestry.wire.v1.Publish.pointer:type_name -> tapestry.wire.v1.SignedRecord
+	8,   // 73: tapestry.wire.v1.Publish.server:type_name -> tapestry.wire.v1.SignedRecord
+	39,  // 74: tapestry.wire.v1.Publish.pulse:type_name -> tapestry.wire.v1.Pulse
+	63,  // 75: tapestry.wire.v1.LocateReply.replicas:type_name -> tapestry.wire.v1.FoundReplica
+	8,   // 76: tapestry.wire.v1.LocateReply.nearest:type_name -> tapestry.wire.v1.SignedRecord
+	62,  // 77: tapestry.wire.v1.LocateReply.confirmed:type_name -> tapestry.wire.v1.ConfirmedReplica
+	8,   // 78: tapestry.wire.v1.LocateReply.testimony:type_name -> tapestry.wire.v1.SignedRecord
+	8,   // 79: tapestry.wire.v1.FoundReplica.pointer:type_name -> tapestry.wire.v1.SignedRecord
+	8,   // 80: tapestry.wire.v1.FoundReplica.server:type_name -> tapestry.wire.v1.SignedRecord
+	8,   // 81: tapestry.wire.v1.AppMessage.origin:type_name -> tapestry.wire.v1.SignedRecord
+	8,   // 82: tapestry.wire.v1.StreamHello.admission:type_name -> tapestry.wire.v1.SignedRecord
+	68,  // 83: tapestry.wire.v1.ValueRequest.page:type_name -> tapestry.wire.v1.ValuePage
+	68,  // 84: tapestry.wire.v1.ValueReply.page:type_name -> tapestry.wire.v1.ValuePage
+	71,  // 85: tapestry.wire.v1.MergedValue.clocks:type_name -> tapestry.wire.v1.Clock
+	28,  // 86: tapestry.wire.v1.GatherReply.unanswered:type_name -> tapestry.wire.v1.Unanswered
+	79,  // 87: tapestry.wire.v1.ServersGossip.more:type_name -> tapestry.wire.v1.ServersDigest
+	80,  // 88: tapestry.wire.v1.ServersAnswer.more_wants:type_name -> tapestry.wire.v1.ServersWants
+	82,  // 89: tapestry.wire.v1.RegisterRecord.promised:type_name -> tapestry.wire.v1.Ballot
+	82,  // 90: tapestry.wire.v1.RegisterRecord.accepted:type_name -> tapestry.wire.v1.Ballot
+	83,  // 91: tapestry.wire.v1.RegisterRecord.state:type_name -> tapestry.wire.v1.RegisterState
+	82,  // 92: tapestry.wire.v1.RegisterRequest.ballot:type_name -> tapestry.wire.v1.Ballot
+	83,  // 93: tapestry.wire.v1.RegisterRequest.state:type_name -> tapestry.wire.v1.RegisterState
+	82,  // 94: tapestry.wire.v1.RegisterRequest.next:type_name -> tapestry.wire.v1.Ballot
+	84,  // 95: tapestry.wire.v1.RegisterReply.record:type_name -> tapestry.wire.v1.RegisterRecord
+	88,  // 96: tapestry.wire.v1.GuestReply.words:type_name -> tapestry.wire.v1.GuestWord
+	8,   // 97: tapestry.wire.v1.CatalogUpdate.server:type_name -> tapestry.wire.v1.SignedRecord
+	93,  // 98: tapestry.wire.v1.CatalogUpdate.segments:type_name -> tapestry.wire.v1.CatalogSegment
+	8,   // 99: tapestry.wire.v1.CatalogSegment.header:type_name -> tapestry.wire.v1.SignedRecord
+	100, // [100:100] is the sub-list for method output_type
+	100, // [100:100] is the sub-list for method input_type
+	100, // [100:100] is the sub-list for extension type_name
+	100, // [100:100] is the sub-list for extension extendee
+	0,   // [0:100] is the sub-list for field type_name
 }
 
 func init() { file_wire_proto_init() }
@@ -8901,7 +9131,7 @@ func file_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_proto_rawDesc), len(file_wire_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   86,
+			NumMessages:   88,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 )
 
 // An audience is the set of recipients of the last message to an object. The next message is sent
@@ -46,6 +47,7 @@ func (d *delivery) audience() audience {
 	a := audience{multicast: d.truncated, at: time.Now()}
 	for id, to := range d.servers {
 		switch {
+		case d.multicast && !to.listed: // The next multicast finds it again.
 		case to.answered && !to.gone:
 			a.servers = append(a.servers, knownServer{id, a.at, false})
 		case !to.answered && (!to.gone || to.silent) && time.Since(to.seen) < audienceTTL:
@@ -64,7 +66,7 @@ func (d *delivery) startWith(last audience) {
 		d.subtrees = wholeOverlay()
 	}
 	for _, s := range last.servers {
-		d.servers[s.id] = &recipient{listed: true, seen: s.seen, gone: s.gone}
+		d.servers[s.id] = &recipient{listed: true, subscribed: true, seen: s.seen, gone: s.gone}
 	}
 }
 
@@ -72,4 +74,24 @@ func (d *delivery) startWith(last audience) {
 // because of a partition.
 func (d *delivery) mayBeCutOff(to *recipient) bool {
 	return !to.answered && time.Since(to.seen) < audienceTTL && d.afterFailure(to.seen)
+}
+
+// An unresponsiveSet holds the servers that recently failed to answer. Send does not wait for them;
+// the repair loop delivers their messages if they recover.
+type unresponsiveSet struct {
+	lru.Cache[idspace.ID, time.Time]
+}
+
+// unresponsiveTTL is how long a server stays in the set. By then the roots have dropped a dead
+// server.
+const unresponsiveTTL = 2 * time.Minute
+
+func (s unresponsiveSet) has(id idspace.ID) bool {
+	at, _ := s.Peek(id)
+	return time.Since(at) < unresponsiveTTL
+}
+
+func newCache[K comparable, V any](size int) lru.Cache[K, V] {
+	c, _ := lru.New[K, V](size) // The sizes are positive.
+	return c
 }

@@ -24,7 +24,7 @@ func TestAudienceKeepsServersThatMayStillServe(t *testing.T) {
 			"unlisted":          {&recipient{gone: true, seen: recent}, nil},
 			"listed as silent":  {&recipient{gone: true, silent: true, seen: recent}, []knownServer{{id, recent, true}}},
 		} {
-			d := &delivery{servers: map[idspace.ID]*recipient{id: c.to}}
+			d := &delivery{keptMessage: new(keptMessage), servers: map[idspace.ID]*recipient{id: c.to}}
 			if got := d.audience().servers; !slices.Equal(got, c.want) {
 				t.Errorf("%s: %v, want %v", name, got, c.want)
 			}
@@ -32,23 +32,17 @@ func TestAudienceKeepsServersThatMayStillServe(t *testing.T) {
 	})
 }
 
-func TestServerIsUnresponsiveUntilItAnswersOrExpires(t *testing.T) {
+func TestServerIsUnresponsiveUntilItExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var s unresponsiveSet
-		dead, recovered, later := idspace.ID{1}, idspace.ID{2}, idspace.ID{3}
-		s.record(dead, false)
+		s, dead := unresponsiveSet{newCache[idspace.ID, time.Time](1)}, idspace.ID{1}
+		s.Add(dead, time.Now())
 		time.Sleep(unresponsiveTTL - 1)
-		s.record(recovered, false)
-		s.record(recovered, true)
-		if !s.has(dead) || s.has(recovered) {
-			t.Errorf("just before the expiry: %v", s.since)
+		if !s.has(dead) || s.has(idspace.ID{2}) {
+			t.Errorf("just before the expiry: %v", s.Keys())
 		}
 		time.Sleep(time.Nanosecond)
 		if s.has(dead) {
 			t.Error("the server has not expired")
-		}
-		if s.record(later, false); len(s.since) != 1 || !s.has(later) {
-			t.Errorf("after the expiry: %v", s.since)
 		}
 	})
 }

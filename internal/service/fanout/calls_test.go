@@ -7,6 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
@@ -15,7 +17,7 @@ func TestCallGroupGivesEachCallItsTimeout(t *testing.T) {
 	for _, count := range []int32{0, 1, maxConcurrentSends, maxConcurrentSends + 1, 2 * maxConcurrentSends, 2*maxConcurrentSends + 1} {
 		synctest.Test(t, func(t *testing.T) {
 			var finished, skipped atomic.Int32
-			g, began := newCallGroup(3*time.Second), time.Now()
+			g, began := sender{sends: semaphore.NewWeighted(maxSends)}.newCallGroup(3*time.Second), time.Now()
 			for range count {
 				g.start(t.Context(), func(ctx context.Context) {
 					if job.Sleep(ctx, 2*time.Second) {
@@ -23,7 +25,7 @@ func TestCallGroupGivesEachCallItsTimeout(t *testing.T) {
 					}
 				}, func() { skipped.Add(1) })
 			}
-			g.wait()
+			g.Wait()
 			want := min(count, 2*maxConcurrentSends)
 			if took := time.Since(began); finished.Load() != want || skipped.Load() != count-want || took > 4*time.Second {
 				t.Errorf("of %d calls, %d have finished and %d were skipped, in %v", count, finished.Load(), skipped.Load(), took)

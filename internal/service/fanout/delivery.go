@@ -15,21 +15,18 @@ import (
 // A delivery tracks one message until all servers of its object have received it.
 type delivery struct {
 	sender
-	message      *wire.ServersMessage
-	unresponsive *unresponsiveSet
-	afterFailure func(since time.Time) bool // see Service.afterFailure
-	offer        func(idspace.ID, spans)    // sends a server the predecessors that it asks for
-	seq          uint64
-	relayed      bool          // servers may relay the message
-	rootRTT      time.Duration // of the latest query to the roots
-	began        time.Time
-	size         int       // bytes that the delivery takes in the repair queue
-	expires      time.Time // when retransmissions end at the latest
-	multicastAt  time.Time // when the message was first multicast; zero if never
-	listed       bool      // a quorum of roots has listed the servers
+	object
+	*keptMessage
+	unresponsive unresponsiveSet
+	afterFailure func(since time.Time) bool      // see Service.afterFailure
+	offer        func(idspace.ID, object, spans) // sends a server the predecessors that it asks for
+	arrived      bool                            // some server has answered that it has the message
+	rounds       int                             // those that have ended
+	rootRTT      time.Duration                   // of the latest query to the roots
+	work         time.Duration                   // the longest that a server has taken to answer a multicast
+	multicastAt  time.Time                       // when the message was first multicast; zero if never
 	servers      map[idspace.ID]*recipient
 	truncated    bool                    // the object has more servers than the roots list
-	multicast    bool                    // the message is multicast to the whole overlay
 	subtrees     []*wire.Unanswered      // subtrees to send the message to
 	unconfirmed  []unconfirmedSubtree    // subtrees that got the message but did not answer; they are queried
 	unreachable  []*wire.Unanswered      // subtrees that did not answer the query; the repair loop retries them
@@ -37,8 +34,6 @@ type delivery struct {
 	handled      map[wire.ServerRef]bool // for each server that has the message, whether its handler succeeded
 	counted      Report                  // servers that answers counted without identifying them
 	beforeSplit  *wire.ServersAnswer     // largest count-only answer of a subtree that was split; a lower bound
-	queryTimeout time.Duration           // of the next repair query; it grows while subtrees do not answer
-	repairs      int                     // number of repair attempts that have been due; see due
 }
 
 // A Report summarizes the delivery of a message.
@@ -56,45 +51,41 @@ type unconfirmedSubtree struct {
 
 // A recipient is a server that is sent the message directly, not by multicast.
 type recipient struct {
-	listed   bool      // a root listed the server (as opposed to the server reporting itself)
-	answered bool      // the server answered, or does not support RouteToAll
-	busy     bool      // the server is alive, but overloaded or still running its handler
-	running  time.Time // when the server has last answered that its handler is running
-	late     bool      // Send no longer waits for the server
-	gone     bool      // the server appears dead, or no longer serves the object
-	silent   bool      // the server is gone without having withdrawn the object
-	seen     time.Time // when the server confirmed an earlier message; zero if it has withdrawn since
+	listed     bool      // a root listed the server (as opposed to the server reporting itself)
+	subscribed bool      // a root has listed it in the first round
+	answered   bool      // the server answered, or does not support RouteToAll
+	queued     bool      // the message waits there for its predecessors
+	busy       bool      // the server is alive, but overloaded or still running its handler
+	running    time.Time // when the server has last answered that it has the message
+	behind     bool      // the server is catching up, so Send leaves it to the repair loop
+	late       bool      // Send no longer waits for the server
+	gone       bool      // the server appears dead, or no longer serves the object
+	silent     bool      // the server is gone without having withdrawn the object
+	seen       time.Time // when the server confirmed an earlier message; zero if it has withdrawn since
 	// maybeAt is when the first copy that the server may have received was sent; zero if there is
 	// none.
 	maybeAt time.Time
 }
 
-// noteAttempt records a transmission that began at the given time and ended with err.
-func (d *delivery) noteAttempt(to *recipient, began time.Time, answer *wire.ServersAnswer, err error) {
-	mayHaveArrived := (err != nil && !isUndelivered(err)) || len(answer.GetLacking()) > 0
-	if to.maybeAt.IsZero() && mayHaveArrived {
-		to.maybeAt = began
-	}
-}
-
-// copyFor returns the message for one more transmission to a server, or to a subtree if to is nil.
+// copyFor returns the message for one more transmission to a server.
 func (d *delivery) copyFor(to *recipient) *wire.ServersMessage {
-	m := d.message
-	m = &wire.ServersMessage{
-		Id: m.Id, Guid: m.Guid, App: m.App, Payload: m.Payload, KeepMs: uint32(max(0, time.Until(d.expires).Milliseconds())),
-		Header: m.Header, Key: m.Key, Signature: m.Signature, Settled: m.Settled, QuietMs: m.QuietMs, ToAll: d.multicast,
-	}
 	first := d.multicastAt
-	if to != nil && !to.maybeAt.IsZero() && (first.IsZero() || to.maybeAt.Before(first)) {
+	if !to.maybeAt.IsZero() && (first.IsZero() || to.maybeAt.Before(first)) {
 		first = to.maybeAt
 	}
-	if age := time.Since(d.began); d.relayed && age >= minQuiet {
-		m.AgeMs = uint32(age.Milliseconds())
-	}
-	if !first.IsZero() {
-		m.ResentMs = uint32(time.Since(first).Milliseconds()) + 1
-	}
+	m := d.copy(first)
+	m.Subscribed = to.subscribed
 	return m
+}
+
+// unconfirmedServers returns the direct recipients that may still need the message.
+func (d *delivery) unconfirmedServers() (ids []idspace.ID) {
+	for id, to := range d.servers {
+		if _, handled := d.handled[wire.ServerRefTo(id)]; !handled && !to.answered && (to.queued || to.running.IsZero()) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }
 
 // isEmpty reports whether a comes from a node that does not serve the object, or has not yet
@@ -125,7 +116,7 @@ func (d *delivery) applyRootReplies(replies []*wire.ServersReply) {
 	for _, r := range replies {
 		for _, id := range wire.IDs(r.Silent) {
 			if d.servers[id] == nil && len(d.servers) < wire.MaxServers {
-				d.servers[id] = &recipient{listed: true, gone: true}
+				d.servers[id] = &recipient{listed: true, subscribed: d.rounds == 0, gone: true}
 			}
 			if to := d.servers[id]; to != nil {
 				to.silent = to.gone
@@ -146,20 +137,11 @@ func (d *delivery) addRecipients(ids []byte, listed bool) {
 			if len(d.servers) >= wire.MaxServers {
 				continue // Bound the map: the list comes from an untrusted peer.
 			}
-			to = &recipient{listed: listed}
+			to = &recipient{listed: listed, subscribed: listed && d.rounds == 0}
 			d.servers[id] = to
 		}
 		to.gone, to.silent = false, false
 	}
-}
-
-// addLacking adds servers that reported lacking the message as direct recipients. The report also
-// shows that they are responsive.
-func (d *delivery) addLacking(ids []byte) {
-	for _, id := range wire.IDs(ids) {
-		d.unresponsive.record(id, true)
-	}
-	d.addRecipients(ids, false)
 }
 
 // maxSubtrees limits the subtrees that are tracked individually, because a malicious node can
@@ -170,7 +152,7 @@ const maxSubtrees = 1024
 // unconfirmed subtrees which of their servers lack it.
 func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
 	// Slow subtrees must not delay the servers, so they have separate groups.
-	toServers, toSubtrees := newCallGroup(timeout), newCallGroup(timeout)
+	toServers, toSubtrees := d.newCallGroup(timeout), d.newCallGroup(timeout)
 	var mu sync.Mutex // guards d against the concurrent calls below
 	locked := func(f func()) {
 		mu.Lock()
@@ -186,16 +168,18 @@ func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
 	mu.Lock()
 	subtrees, unconfirmed := d.subtrees, d.unconfirmed
 	d.subtrees, d.unconfirmed = nil, nil
-	forSubtrees, began := d.copyFor(nil), time.Now()
+	forSubtrees, began := d.copy(d.multicastAt), time.Now()
 	for id, to := range d.servers {
-		if !to.waits() || d.unresponsive.has(id) {
+		if !to.waits() || to.behind || d.unresponsive.has(id) {
 			continue
 		}
 		m := d.copyFor(to)
 		toServers.start(ctx, func(ctx context.Context) {
 			answer, err := d.sendToServer(ctx, id, m)
 			locked(func() {
-				d.noteAttempt(to, began, answer, err)
+				if to.maybeAt.IsZero() && mayHaveArrived(answer, err) {
+					to.maybeAt = began
+				}
 				d.applyServerAnswer(id, to, answer, err)
 			})
 		}, func() {})
@@ -210,8 +194,8 @@ func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
 	for _, sub := range unconfirmed {
 		sendToSubtree(sub, &wire.ServersMessage{Guid: d.message.Guid, App: d.message.App, Recent: []uint64{d.message.Id}})
 	}
-	toServers.wait()
-	toSubtrees.wait()
+	toServers.Wait()
+	toSubtrees.Wait()
 }
 
 // noteSubtree records the result of multicasting m, the message or a query, to sub.
@@ -254,12 +238,10 @@ func (d *delivery) applyServerAnswer(id idspace.ID, to *recipient, answer *wire.
 	case err == nil:
 		d.add(answer)
 		to.busy = len(answer.Lacking) > 0
-		to.answered = !to.busy
-		if to.busy {
-			to.running = time.Now()
-		}
+		to.answered, to.running = !to.busy, time.Now()
+		to.queued, to.behind = answer.Waiting, answer.Behind
 		if len(answer.Wants) > 0 {
-			d.offer(id, unpackSpans(answer.Wants))
+			d.offer(id, d.object, unpackSpans(answer.Wants))
 		}
 	case isPermanent(err):
 		d.counted.Failed++
@@ -268,7 +250,7 @@ func (d *delivery) applyServerAnswer(id idspace.ID, to *recipient, answer *wire.
 		to.busy = to.busy || errors.Is(err, overlay.ErrBusy)
 		return
 	}
-	d.unresponsive.record(id, true)
+	d.unresponsive.Remove(id)
 }
 
 // reached returns the number of servers that, according to a, received the message.
@@ -285,7 +267,10 @@ func (d *delivery) applySubtreeResult(sub unconfirmedSubtree, r subtreeResult) {
 		missing = []*wire.Unanswered{sub.Unanswered}
 	}
 	d.incomplete = d.incomplete || len(missing)+len(answer.Lacking) > 0
-	d.addLacking(answer.Lacking)
+	for _, id := range wire.IDs(answer.Lacking) {
+		d.unresponsive.Remove(id)
+	}
+	d.addRecipients(answer.Lacking, false)
 	before := sub.before
 	if n := answer.MoreHandled + answer.MoreFailed; n == 0 {
 		d.add(answer)
@@ -335,7 +320,7 @@ func (d *delivery) unanswered() int {
 func (d *delivery) awaited() int {
 	waits := len(d.subtrees) + len(d.unconfirmed)
 	for id, to := range d.servers {
-		if to.waits() && !to.late && !d.unresponsive.has(id) {
+		if to.waits() && !to.late && !to.behind && !d.unresponsive.has(id) {
 			waits++
 		}
 	}
@@ -348,7 +333,7 @@ func (d *delivery) giveUp(since time.Time) {
 	for id, to := range d.servers {
 		to.late = to.waits() && to.running.Before(since)
 		if to.late && !to.busy {
-			d.unresponsive.record(id, false)
+			d.unresponsive.Add(id, time.Now())
 		}
 	}
 }
@@ -361,6 +346,7 @@ func (d *delivery) add(a *wire.ServersAnswer) {
 	for _, server := range wire.ServerRefs(a.Failed) {
 		d.handled[server] = false
 	}
+	d.arrived, d.work = d.arrived || !isEmpty(a), max(d.work, milliseconds(a.WorkMs))
 	d.counted.Reached += int(a.MoreHandled) + int(a.MoreFailed)
 	d.counted.Handled += int(a.MoreHandled)
 }

@@ -7,10 +7,9 @@
 // the set of nodes under one ID prefix; multicasts are retried per subtree.
 //
 // Servers deduplicate messages by sender and message ID, also across restarts (inbox.go), so
-// retries are safe. After Send returns, a background repair loop keeps retrying unresponsive
-// servers, within limits of time and memory (repair.go, lacking.go).
+// retries are safe. The sender numbers and signs its messages to an object (outbox.go, header.go),
+// and a server handles them in order (order.go, backlog.go).
 //
-// The sender numbers and signs its messages to an object (outbox.go, header.go). A server handles
-// them in order (order.go), keeps them until they are settled (copies.go), and meanwhile relays
-// them to the servers that lack them (gossip.go).
+// Sender and servers keep a message until it is settled (buffer.go). One decision (plan.go) says
+// who repairs it: the sender (repair.go, search.go), or else the servers (gossip.go).
 package fanout

@@ -1,22 +1,23 @@
 package fanout
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A server that has not heard that a message is settled sends digests to random other servers, and
-// relays what they lack.
+// A server that stands in for a sender (plan.go) sends digests to random other servers, and relays
+// what they lack.
 
 // gossipApp is the reserved application for digests, relayed messages and notices.
 const gossipApp = "/tapestry/gossip"
@@ -28,7 +29,7 @@ const (
 	// maxGossipPause limits the pause of a stream, which doubles while nobody lacks anything.
 	maxGossipPause = 2 * time.Second
 	peersTTL       = 10 * time.Second
-	// maxPushes is the number of messages that one digest can lead to.
+	// maxPushes is the number of messages of a stream that one digest can lead to.
 	maxPushes = 64
 	// A node relays pushRate bytes per second at most. A message counts as at least minPushCost.
 	pushRate    = 1 << 20
@@ -41,74 +42,104 @@ const (
 	announceInterval = 10 * time.Second
 )
 
-// gossip runs the rounds until ctx is done.
-func (s *Service) gossip(ctx context.Context) {
-	rounds := make(chan struct{}, maxRounds)
-	for {
-		select {
-		case <-s.copies.added:
-		case <-ctx.Done():
-			return
-		}
-		for more := true; more && job.Sleep(ctx, gossipInterval); {
-			var r *round
-			if r, more = s.nextRound(); r == nil || len(rounds) == maxRounds {
-				continue
-			}
-			rounds <- struct{}{}
-			s.rounds.Add(1)
-			s.group.Go(func() {
-				s.runRound(ctx, r)
-				<-rounds
-			})
+// A rumor is the state of the gossip about one stream.
+type rumor struct {
+	settled spans
+
+	run       messageKey // These three are from the sender's latest message.
+	quiet     time.Duration
+	helpBelow uint64
+
+	pause    time.Duration
+	peers    []idspace.ID
+	listed   time.Time // when the roots were last asked for peers
+	announce time.Time // of the next digest to all nodes; zero if none is planned
+}
+
+// keepCopy keeps a message of another sender.
+func (s *Service) keepCopy(from stream, m *wire.ServersMessage, h *wire.ServersHeader) {
+	began := time.Now().Add(-milliseconds(m.AgeMs))
+	k := &keptMessage{
+		message: &wire.ServersMessage{Id: m.Id, Guid: m.Guid, App: m.App, Payload: m.Payload, Header: m.Header, Key: m.Key, Signature: m.Signature},
+		header:  h, began: began, expires: began.Add(min(milliseconds(h.KeepMs), s.cfg.RepairTime)), multicast: m.ToAll,
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	ks := s.buffer.streams[from]
+	if from.sender != s.cfg.Self && time.Until(k.expires) >= minQuiet && (ks == nil || !ks.kept.plus(ks.settled).has(h.Seq)) {
+		s.keep(from, k, minQuiet)
+		s.shrink()
+	}
+}
+
+// hear records a message from the sender itself. The sender counts as silent after quiet.
+func (s *Service) hear(from stream, m *wire.ServersMessage, h *wire.ServersHeader, quiet time.Duration) {
+	sender := keyOf(from.sender, cmp.Or(uint64(m.Run), h.First)) // Release 0.8.0 names no run.
+	s.heard.Add(sender, time.Now())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if ks := s.buffer.streams[from]; ks != nil {
+		ks.run, ks.quiet, ks.helpBelow = sender, min(max(quiet, minQuiet), maxQuiet), max(ks.helpBelow, m.HelpBelow, h.First)
+	}
+}
+
+// dropSettled frees the copies that all servers have.
+func (s *Service) dropSettled(from stream, settled spans) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if ks := s.buffer.streams[from]; ks != nil && from.sender != s.cfg.Self {
+		ks.settled = ks.settled.plus(settled).newest(anyCount)
+		for seq := range ks.kept.intersect(settled).all() {
+			s.drop(ks.messages[seq])
 		}
 	}
+}
+
+// toOffer returns the copies that this node offers to the other servers.
+func (s *Service) toOffer(ks *keptStream) spans {
+	heard, _ := s.heard.Peek(ks.run)
+	_, ask := holding{kept: ks.kept, silent: time.Since(heard) >= ks.quiet, helpBelow: ks.helpBelow}.plan()
+	return ask.covered(maxRuns)
 }
 
 // Rounds returns the number of rounds so far.
 func (s *Service) Rounds() uint64 { return s.rounds.Load() }
 
-// A round is the gossip about one stream at one time.
-type round struct {
-	stream
-	rumor  *rumor
-	digest []byte
-	peers  []idspace.ID
-	// These say where further peers come from.
-	neighbors, roots, everyone bool
-}
-
-// nextRound returns the round that is due longest, if any. more reports whether there are copies.
-func (s *Service) nextRound() (next *round, more bool) {
-	c, now := &s.copies, time.Now()
-	limit := s.cfg.RepairBytes - s.repairs.size()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.shrink(limit)
-	var ripe spans
-	for from, r := range c.streams {
-		if r.next.After(now) || (next != nil && !r.next.Before(next.rumor.next)) {
-			continue
-		}
-		if some := r.ripe(); len(some) > 0 {
-			next, ripe = &round{stream: from, rumor: r}, some
+// startRound starts a round of gossip with some servers of the stream that is due longest, if any.
+// Its digest also covers other due streams, in the given random order, because their objects often
+// have the same servers.
+func (s *Service) startRound(ctx context.Context, due []*keptStream) {
+	if len(due) == 0 || !s.runningRounds.TryAcquire(1) {
+		return
+	}
+	ks, now := slices.MinFunc(due, func(a, b *keptStream) int { return a.next.Compare(b.next) }), time.Now()
+	ks.pause = min(max(2*ks.pause, gossipInterval), maxGossipPause)
+	ks.next = now.Add(ks.pause)
+	everyone := !ks.announce.IsZero() && now.After(ks.announce)
+	if ks.toAll && (everyone || ks.announce.IsZero()) {
+		ks.postpone()
+	}
+	covered, digest := []*keptStream{ks}, &wire.ServersGossip{Guid: ks.GUID[:], App: ks.App, Sender: ks.sender[:], Has: s.toOffer(ks).pack()}
+	room := min(wire.MaxDigests, int(s.pushes.Tokens())/minPushCost) // Offer only what can be relayed.
+	for _, other := range due {
+		if other != ks && !everyone && len(digest.More) < room {
+			covered = append(covered, other)
+			digest.More = append(digest.More, &wire.ServersDigest{Guid: other.GUID[:], App: other.App, Sender: other.sender[:], Has: s.toOffer(other).pack()})
 		}
 	}
-	if next == nil {
-		return nil, len(c.streams) > 0
-	}
-	r := next.rumor
-	r.pause = min(max(2*r.pause, gossipInterval), maxGossipPause)
-	r.next = now.Add(r.pause)
-	next.digest = wire.Pack(&wire.ServersGossip{Guid: next.guid[:], App: next.app, Sender: next.sender[:], Has: ripe.covered(maxRuns).pack()})
-	next.peers, next.neighbors = r.peers, r.toAll || len(r.peers) == 0
-	if next.roots = !r.toAll && time.Since(r.listed) > peersTTL; next.roots {
-		r.listed = now
-	}
-	if next.everyone = !r.announce.IsZero() && now.After(r.announce); r.toAll && (next.everyone || r.announce.IsZero()) {
-		r.postpone()
-	}
-	return next, true
+	s.rounds.Add(1)
+	s.group.Go(func() {
+		defer s.runningRounds.Release(1)
+		packed, peers := wire.Pack(digest), sample(s.peersOf(ctx, ks), gossipFanout)
+		if everyone {
+			peers = append(peers, s.askEveryone(ctx, packed)...)
+		}
+		calls := s.node.newCallGroup(maxRoundTimeout)
+		for _, id := range peers {
+			calls.start(ctx, func(ctx context.Context) { s.exchange(ctx, id, packed, covered) }, func() {})
+		}
+		calls.Wait()
+	})
 }
 
 // postpone plans the next digest to all nodes. Short delays are exponentially rare, so that one of
@@ -118,28 +149,24 @@ func (r *rumor) postpone() {
 	r.announce = time.Now().Add(maxQuiet + time.Duration(share*float64(announceInterval)))
 }
 
-func (s *Service) runRound(ctx context.Context, r *round) {
-	if r.roots {
-		r.peers = s.listServers(ctx, r.object)
-		s.copies.mu.Lock()
-		if r.rumor.peers = r.peers; r.peers == nil {
-			r.rumor.listed = time.Now().Add(maxGossipPause - peersTTL)
+// peersOf returns the other servers of a stream. If they are not known, the neighbors stand in.
+func (s *Service) peersOf(ctx context.Context, ks *keptStream) []idspace.ID {
+	s.mu.Lock()
+	if !ks.toAll && time.Since(ks.listed) > peersTTL {
+		ks.listed = time.Now()
+		s.mu.Unlock()
+		listed := s.listServers(ctx, ks.object)
+		s.mu.Lock()
+		if ks.peers = listed; listed == nil {
+			ks.listed = time.Now().Add(maxGossipPause - peersTTL)
 		}
-		s.copies.mu.Unlock()
 	}
-	if r.neighbors && (!r.roots || r.peers == nil) {
-		r.peers = s.cfg.Neighbors()
+	peers := ks.peers
+	s.mu.Unlock()
+	if peers == nil {
+		return s.cfg.Neighbors()
 	}
-	if r.everyone {
-		r.peers = append(s.askEveryone(ctx, r.digest), sample(r.peers, gossipFanout)...)
-	} else {
-		r.peers = sample(r.peers, gossipFanout)
-	}
-	calls := newCallGroup(maxRoundTimeout)
-	for _, id := range r.peers {
-		calls.start(ctx, func(ctx context.Context) { s.exchange(ctx, id, r) }, func() {})
-	}
-	calls.wait()
+	return peers
 }
 
 // sample returns up to n random elements.
@@ -152,10 +179,10 @@ func sample(from []idspace.ID, n int) (some []idspace.ID) {
 
 // listServers returns the other servers that the roots list, also those that appear dead.
 func (s *Service) listServers(ctx context.Context, o object) (ids []idspace.ID) {
-	q := overlay.QueryServers(ctx, s.node, pointers.Key{GUID: o.guid, App: o.app}, minRoundTimeout)
+	q := overlay.QueryServers(ctx, s.node, pointers.Key(o), minRoundTimeout)
 	defer q.Stop()
 	<-q.Decided
-	replies, _ := q.Results() // Without replies, the neighbors stand in.
+	replies, _ := q.Results() // An error leaves the list empty.
 	for _, r := range replies {
 		ids = append(ids, wire.IDs(slices.Concat(r.Members, r.Clients, r.Silent))...)
 	}
@@ -175,16 +202,32 @@ func (s *Service) askEveryone(ctx context.Context, digest []byte) []idspace.ID {
 }
 
 // exchange sends a digest to a server, and then the messages that it asks for.
-func (s *Service) exchange(ctx context.Context, to idspace.ID, r *round) {
-	d, err := s.node.SendTo(ctx, to, gossipApp, r.digest)
+func (s *Service) exchange(ctx context.Context, to idspace.ID, digest []byte, covered []*keptStream) {
+	d, err := s.node.SendTo(ctx, to, gossipApp, digest)
 	if err != nil {
 		return
 	}
-	for seq := range unpackSpans(readAnswer(d.Reply).Wants).newest(maxPushes).all() {
-		m := s.copies.relayed(r.stream, seq)
-		if m == nil {
-			continue
+	answer := readAnswer(d.Reply)
+	var calls sync.WaitGroup
+	calls.Go(func() { s.relay(ctx, to, covered[0], answer.Wants) })
+	for _, w := range answer.MoreWants[:min(len(answer.MoreWants), len(covered))] {
+		if w.Index < uint32(len(covered)-1) {
+			calls.Go(func() { s.relay(ctx, to, covered[w.Index+1], w.Wants) })
 		}
+	}
+	calls.Wait()
+}
+
+// relay sends a server the copies that it has asked for, until one fails.
+func (s *Service) relay(ctx context.Context, to idspace.ID, ks *keptStream, wants []uint64) {
+	var messages []*wire.ServersMessage
+	s.mu.Lock()
+	send, _ := holding{kept: ks.kept, lacking: unpackSpans(wants)}.plan()
+	for seq := range send.newest(maxPushes).all() {
+		messages, ks.pause = append(messages, ks.messages[seq].copy(time.Time{})), 0
+	}
+	s.mu.Unlock()
+	for _, m := range messages {
 		if s.pushes.WaitN(ctx, max(len(m.Payload), minPushCost)) != nil {
 			return
 		}
@@ -203,21 +246,24 @@ func (s *Service) handleGossip(_ context.Context, in overlay.Inbound) ([]byte, e
 	case g.Relayed != nil:
 		return nil, s.receiveRelayed(g.Relayed, in)
 	case g.Sender == nil:
-		s.copies.settle(stream{in.From, objectOf(g.Guid, g.App)}, unpackSpans(g.Settled))
+		s.dropSettled(stream{in.From, objectOf(g.Guid, g.App)}, unpackSpans(g.Settled))
 		return nil, nil
 	}
 	from, offered := stream{wire.ID(g.Sender), objectOf(g.Guid, g.App)}, unpackSpans(g.Has)
-	if !s.node.Serves(pointers.Key{GUID: from.guid, App: from.app}) {
-		return nil, nil
-	}
 	wanted := s.unseen(from, offered)
 	if !in.Multicast {
-		return wire.Pack(&wire.ServersAnswer{Wants: wanted.pack()}), nil
+		answer := &wire.ServersAnswer{Wants: wanted.pack()}
+		for i, d := range g.More {
+			if wanted := s.unseen(stream{wire.ID(d.Sender), objectOf(d.Guid, d.App)}, unpackSpans(d.Has)); len(wanted) > 0 {
+				answer.MoreWants = append(answer.MoreWants, &wire.ServersWants{Index: uint32(i), Wants: wanted.pack()})
+			}
+		}
+		return wire.Pack(answer), nil
 	}
-	s.copies.mu.Lock()
-	defer s.copies.mu.Unlock()
-	if r := s.copies.streams[from]; r != nil && r.toAll && len(r.ripe().minus(offered)) == 0 {
-		r.postpone()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if ks := s.buffer.streams[from]; ks != nil && ks.toAll && len(s.toOffer(ks).minus(offered)) == 0 {
+		ks.postpone()
 	}
 	if len(wanted) == 0 {
 		return nil, nil
@@ -233,14 +279,14 @@ func (s *Service) receiveRelayed(packed []byte, in overlay.Inbound) error {
 	if err != nil {
 		return err
 	}
-	h, sender, err := s.verify(m)
-	if err != nil || !s.node.Serves(pointers.Key{GUID: wire.ID(m.Guid), App: m.App}) {
+	h, sender, err := s.verify(m, in.By)
+	if err != nil || !s.node.Serves(pointers.Key(objectOf(m.Guid, m.App))) {
 		return err
 	}
 	if !isRecent(h) {
 		return errExpired
 	}
-	m.KeepMs, m.ResentMs, m.AgeMs = 0, 0, max(m.AgeMs, uint32(max(time.Since(sentAt(h)).Milliseconds(), 1)))
+	m.Subscribed, m.KeepMs, m.ResentMs, m.AgeMs = false, 0, 0, max(m.AgeMs, inMilliseconds(time.Since(sentAt(h))), 1)
 	in.From, in.Authenticated, in.Span = sender, true, nil
 	_, _, err = s.startHandler(in, m, h, false)
 	if errors.Is(err, ErrMaybeDuplicate) || errors.Is(err, errBacklog) {

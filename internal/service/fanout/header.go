@@ -10,10 +10,13 @@ import (
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
+
+type object pointers.Key
 
 // A stream is the messages of one sender to one object.
 type stream struct {
@@ -23,11 +26,11 @@ type stream struct {
 
 // id returns the ID of a message. The number 0 has none, so its key names the notes on the stream.
 func (o object) id(seq uint64) uint64 {
-	sum := idspace.Hash(append(o.guid[:], o.app...))
+	sum := idspace.Hash(append(o.GUID[:], o.App...))
 	return binary.BigEndian.Uint64(sum[:]) + seq
 }
 
-func objectOf(guid []byte, app string) object { return object{wire.ID(guid), app} }
+func objectOf(guid []byte, app string) object { return object{GUID: wire.ID(guid), App: app} }
 
 // signedText returns what the signature of m covers.
 func (s *Service) signedText(m *wire.ServersMessage) []byte {
@@ -52,26 +55,28 @@ func (s *Service) sign(m *wire.ServersMessage, h *wire.ServersHeader) {
 // unsignedBytes is the room for the other fields of a message, and for relaying it.
 const unsignedBytes = 256
 
-// verify returns the header of m and its sender.
-func (s *Service) verify(m *wire.ServersMessage) (h *wire.ServersHeader, sender idspace.ID, err error) {
-	key, err := crypto.UnmarshalPublicKey(m.Key)
-	if err != nil {
-		return nil, sender, err
-	}
-	if good, err := key.Verify(s.signedText(m), m.Signature); err != nil || !good {
-		return nil, sender, errors.Join(errors.New("bad signature"), err)
-	}
-	p, err := peer.IDFromPublicKey(key)
-	if err != nil {
-		return nil, sender, err
-	}
-	if h, err = wire.Unpack(m.Header, new(wire.ServersHeader)); err == nil && m.Id != objectOf(m.Guid, m.App).id(h.Seq) {
+// verify returns the header of m and its sender. If the connection has proven the sender, the
+// signature matters only to the servers to which m may be relayed.
+func (s *Service) verify(m *wire.ServersMessage, proven idspace.ID) (*wire.ServersHeader, idspace.ID, error) {
+	h, err := wire.Unpack(m.Header, new(wire.ServersHeader))
+	if err == nil && m.Id != objectOf(m.Guid, m.App).id(h.Seq) {
 		err = errors.New("the ID does not match the header")
 	}
-	return h, overlay.IDOf(p), err
+	key, invalid := crypto.UnmarshalPublicKey(m.Key)
+	if err = errors.Join(err, invalid); err != nil {
+		return nil, idspace.ID{}, err
+	}
+	p, err := peer.IDFromPublicKey(key)
+	if sender := overlay.IDOf(p); err != nil || sender == proven {
+		return h, sender, err
+	}
+	if good, err := key.Verify(s.signedText(m), m.Signature); err != nil || !good {
+		return nil, idspace.ID{}, errors.Join(errors.New("bad signature"), err)
+	}
+	return h, overlay.IDOf(p), nil
 }
 
-func sentAt(h *wire.ServersHeader) time.Time { return time.UnixMilli(int64(h.SentMs)) }
+func sentAt(h *wire.ServersHeader) time.Time { return time.UnixMilli(int64(h.GetSentMs())) }
 
 // lifetime returns how long after its call began a copy of a message may arrive.
 func lifetime(h *wire.ServersHeader) time.Duration {
@@ -85,3 +90,5 @@ func isRecent(h *wire.ServersHeader) bool {
 }
 
 func milliseconds(ms uint32) time.Duration { return time.Duration(ms) * time.Millisecond }
+
+func inMilliseconds(d time.Duration) uint32 { return uint32(max(d, 0).Milliseconds()) }

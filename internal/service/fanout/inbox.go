@@ -17,6 +17,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // An inbox remembers the messages that this node has passed to its applications, for as long as
@@ -117,7 +118,7 @@ func openInbox(ctx context.Context, store datastore.Batching, prefix string) (*i
 		} else if _, err := fmt.Sscanf(e.Key, keyFormat, &expires, &key); err == nil && len(e.Value) > 0 {
 			in.expiring[expires] = append(in.expiring[expires], key)
 			if n := in.notes[key]; n == nil || n.expires < expires {
-				in.notes[key] = &note{value: e.Value, expires: expires}
+				in.notes[key] = &note{value: e.Value, expires: expires, writing: job.NewMutex()}
 			}
 		} else if err == nil {
 			in.outcomes[key], in.expiring[expires] = failed, append(in.expiring[expires], key)
@@ -152,62 +153,48 @@ type note struct {
 	value   []byte // from an earlier run
 	expires minute
 	saved   chan struct{} // closed when the next write has ended; nil if none is waiting
-	written chan struct{} // likewise for the latest write that has begun
+	writing job.Mutex
 }
 
-// noteTimeout is how long a message waits for the write of a note.
-const noteTimeout = time.Second
-
-// note returns the value of a note of an earlier run, or nil.
-func (in *inbox) note(key messageKey) []byte {
+// note returns a note of an earlier run, or nil.
+func (in *inbox) note(key messageKey) *wire.ServersHeader {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if n := in.notes[key]; n != nil {
-		return n.value
+		if saved, err := wire.Unpack(n.value, new(wire.ServersHeader)); err == nil {
+			return saved
+		}
 	}
 	return nil
 }
 
-// putNote persists the result of value for streamTTL. Concurrent calls share a write.
-func (in *inbox) putNote(group *job.Group, key messageKey, value func() []byte) {
+// putNote persists the result of value for streamTTL, in the background. Concurrent calls share a
+// write. It returns a channel that is closed when the write has ended, or nil without a datastore.
+func (in *inbox) putNote(group *job.Group, key messageKey, value func() []byte) <-chan struct{} {
 	if in.store == nil {
-		return
+		return nil
 	}
 	expires := minuteOf(time.Now().Add(streamTTL))
 	in.mu.Lock()
-	n := cmp.Or(in.notes[key], new(note))
+	defer in.mu.Unlock()
+	n := cmp.Or(in.notes[key], &note{writing: job.NewMutex()})
 	if in.notes[key] = n; n.expires < expires {
 		n.expires, in.expiring[expires] = expires, append(in.expiring[expires], key)
 	}
-	if n.saved == nil {
-		saved := make(chan struct{})
-		n.saved = saved
-		if !group.Go(func() { in.writeNote(group.Context(), key, n, value) }) {
-			close(saved)
-		}
+	write := func() {
+		n.writing.Lock()
+		defer n.writing.Unlock()
+		in.mu.Lock()
+		saved, expires := n.saved, n.expires
+		n.saved = nil
+		in.mu.Unlock()
+		in.put(group.Context(), storeKey(expires, key), value())
+		close(saved)
 	}
-	saved := n.saved
-	in.mu.Unlock()
-	select {
-	case <-saved:
-	case <-time.After(noteTimeout):
+	if n.saved == nil && group.Go(write) {
+		n.saved = make(chan struct{})
 	}
-}
-
-func (in *inbox) writeNote(ctx context.Context, key messageKey, n *note, value func() []byte) {
-	in.mu.Lock()
-	previous, saved := n.written, n.saved
-	n.written = saved
-	in.mu.Unlock()
-	defer close(saved)
-	if previous != nil {
-		<-previous
-	}
-	in.mu.Lock()
-	expires := n.expires
-	n.saved = nil
-	in.mu.Unlock()
-	in.put(ctx, storeKey(expires, key), value())
+	return n.saved
 }
 
 // ErrMaybeDuplicate is the reply of a server that cannot tell whether it has received a message

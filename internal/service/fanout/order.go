@@ -2,58 +2,48 @@ package fanout
 
 import (
 	"context"
-	"errors"
-	"maps"
+	"math"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // A message follows all earlier ones of its stream, except those whose calls were still running
 // when its own began. It waits for the predecessors that are here, or that its header lists as
-// held.
-// Any other one is skipped, and refused if it arrives after all. A sender without a datastore does
-// not know the last messages of its previous run, so these count as missed only once a copy
-// arrives.
+// held. Any other one is skipped, and refused if it arrives after all. A sender may not know the
+// last messages of its previous run, so these count as missed only once a copy arrives.
 
 const (
-	// GapTimeout is how long a message waits for a predecessor: for a missing one while no other
-	// arrives, and for the handler of another one from its start.
+	// GapTimeout is how long a message waits for a missing predecessor while no other arrives.
 	GapTimeout = 10 * time.Second
-	// maxBacklogTime is the wait after which the waiting messages share one GapTimeout, so that a
-	// handler that is slower than the sender stalls nothing.
-	maxBacklogTime = 30 * time.Second
+	// headStart keeps a handler from overtaking its predecessor in the scheduler.
+	headStart = time.Millisecond
 	// maxStreams is the number of streams that are ordered at the same time.
 	maxStreams = 1 << 16
 	// maxClosedRuns bounds the state of a stream.
 	maxClosedRuns = 64
-	// maxWaiting is the number of messages of a stream that wait for missing ones.
-	maxWaiting = 512
 )
 
-var errBacklog = errors.New("too many messages are waiting for their predecessors")
-
-// orders holds the streams that this node receives.
-type orders struct {
-	mu      sync.Mutex
-	streams map[stream]*order
-}
-
-// An order is the state of one stream at a server. orders.mu guards it.
+// An order is the state of one stream at a server.
 type order struct {
-	closed   spans // have been passed to the handler, or never will be
-	unknown  spans // closed, of a run that the sender has forgotten; some may have been sent
+	sync.Mutex
+	closed   spans // have had their turn, or never will
+	unknown  spans // closed, and forgotten by their sender; some may have been sent
 	waiting  spans
-	handling map[uint64]time.Time // when each running handler began; zero until it does
-	first    uint64               // of the sender's latest run from which a message was handled
-	missed   uint64               // not yet reported to the handler
-	unsaved  bool                 // closed has a number that the inbox lacks
-	restored bool                 // an earlier run may have handled more than closed has
-	saved    time.Time            // when closed was last persisted
-	filled   time.Time            // when a message has last arrived for which others were waiting
-	progress time.Time
+	turns    map[uint64]chan struct{} // of the waiting messages; closed when the turn has come
+	starting spans                    // have had their turn, and are being persisted
+	handling map[uint64]time.Time     // until when successors wait for each running handler
+	credit   int                      // see backlog.go
+	first    uint64                   // of the sender's latest run from which a message was handled
+	since    uint64                   // the oldest message that is known to be of this subscription
+	missed   uint64                   // not yet reported to the handler
+	unsaved  bool                     // closed has a number that the inbox lacks
+	restored bool                     // an earlier run may have handled more than closed has
+	saved    time.Time                // when closed was last persisted
+	filled   time.Time                // when a message has last arrived for which others were waiting
 	changed  chan struct{}
 }
 
@@ -72,222 +62,221 @@ type turn struct {
 	arrived      time.Time
 }
 
+func predecessors(h *wire.ServersHeader) spans {
+	return between(0, h.Seq).minus(unpackSpans(h.Running).minus(unpackSpans(h.Held)))
+}
+
 // turnOf returns the turn of a message, or nil if it is not ordered. direct means that its sender
-// has sent this copy.
-func (s *Service) turnOf(from stream, h *wire.ServersHeader, direct bool) *turn {
-	if h == nil {
-		return nil
+// has sent this copy. full reports that too many earlier messages are waiting for missing ones.
+func (s *Service) turnOf(from stream, m *wire.ServersMessage, h *wire.ServersHeader, direct bool) (t *turn, full bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	o := s.orders[from]
+	if h == nil || (o == nil && len(s.orders) >= maxStreams) {
+		return nil, false
 	}
-	s.orders.mu.Lock()
-	defer s.orders.mu.Unlock()
-	o := s.orders.streams[from]
 	if o == nil {
-		if len(s.orders.streams) >= maxStreams {
-			return nil
+		saved := s.inbox.note(keyOf(from.sender, from.id(0)))
+		o = &order{
+			closed: unpackSpans(saved.GetHeld()), first: saved.GetFirst(), restored: saved.GetFirst() != 0, saved: time.Now(),
+			turns: map[uint64]chan struct{}{}, handling: map[uint64]time.Time{}, changed: make(chan struct{}),
 		}
-		o = &order{handling: map[uint64]time.Time{}, changed: make(chan struct{}), progress: time.Now()}
-		if saved, err := wire.Unpack(s.inbox.note(keyOf(from.sender, from.id(0))), new(wire.ServersHeader)); err == nil {
-			o.closed, o.first, o.restored = unpackSpans(saved.Held), saved.First, saved.First != 0
+		if s.orders[from] = o; !o.restored {
+			o.since = math.MaxUint64
 		}
-		s.orders.streams[from] = o
 	}
+	o.Lock()
+	defer o.Unlock()
 	if direct && h.First < o.first { // The sender's clock was set back during a restart.
 		o.unknown = nil // The new run may use these numbers.
-		return nil
+		return nil, false
 	}
-	held := unpackSpans(h.Held).newest(maxHeld).intersect(between(0, h.Seq))
-	return &turn{o, s, from, h, between(0, h.Seq).minus(unpackSpans(h.Running)).plus(held), held, time.Now()}
+	if m.Subscribed {
+		o.since = min(o.since, h.Seq)
+	}
+	t = &turn{o, s, from, h, predecessors(h), unpackSpans(h.Held).newest(maxHeld).intersect(between(0, h.Seq)), time.Now()}
+	return t, t.waiting.count() >= maxWaiting && t.waiting[0].lo < h.Seq && len(t.absent()) > 0
 }
 
-// isBeyondBacklog reports whether too many earlier messages are waiting, and some are missing.
-func (t *turn) isBeyondBacklog() bool {
-	t.service.orders.mu.Lock()
-	defer t.service.orders.mu.Unlock()
-	return t.waiting.count() >= maxWaiting && t.waiting[0].lo < t.header.Seq && len(t.absent()) > 0
-}
-
-// lacks returns the predecessors that have not arrived.
-func (t *turn) lacks() spans {
-	t.service.orders.mu.Lock()
-	defer t.service.orders.mu.Unlock()
-	return t.absent().newest(maxHeld)
+// outcomeOf returns the outcome of a message of the stream, also in an earlier run.
+func (s *Service) outcomeOf(from stream, seq uint64) outcome {
+	return s.inbox.outcomeOf(keyOf(from.sender, from.id(seq)))
 }
 
 // enter adds a new message to the waiting ones. It returns false if the message comes too late.
 func (t *turn) enter() bool {
-	t.service.orders.mu.Lock()
-	defer t.service.orders.mu.Unlock()
-	if t.closed.has(t.header.Seq) {
-		if t.resolve() {
-			t.missed++
-		}
+	t.Lock()
+	defer t.Unlock()
+	seq := t.header.Seq
+	if t.closed.has(seq) || t.waiting.has(seq) {
+		t.missed += t.unknown.intersect(only(seq)).count()
+		t.unknown = t.unknown.minus(only(seq)).newest(anyCount)
 		return false
 	}
-	if n := len(t.waiting); n > 0 && t.header.Seq < t.waiting[n-1].hi {
+	if n := len(t.waiting); n > 0 && seq < t.waiting[n-1].hi {
 		t.filled = time.Now()
 	}
-	t.waiting = t.waiting.plus(only(t.header.Seq))
-	for seq := range t.absent().all() { // An earlier run of this node may have handled it.
-		if o := t.service.inbox.outcomeOf(keyOf(t.stream.sender, t.stream.id(seq))); o == handled || o == failed {
+	t.waiting, t.turns[seq] = t.waiting.plus(only(seq)), make(chan struct{})
+	for seq := range t.absent().when(!t.isQueued()).all() { // An earlier run of this node may have handled it.
+		if o := t.service.outcomeOf(t.stream, seq); o == handled || o == failed {
 			t.closed = t.closed.plus(only(seq))
 		}
 	}
 	return true
 }
 
-// resolve removes the message from the unknown ones, and reports whether it was among them.
-func (t *turn) resolve() bool {
-	was := t.unknown.has(t.header.Seq)
-	t.unknown = t.unknown.minus(only(t.header.Seq)).newest(1 << 62)
-	return was
-}
-
 // refuse skips a message that may be a duplicate.
 func (t *turn) refuse() {
-	t.service.orders.mu.Lock()
-	defer t.service.orders.mu.Unlock()
-	t.resolve()
-	if !t.waiting.has(t.header.Seq) {
-		t.skip(only(t.header.Seq).minus(t.closed))
-	}
+	t.Lock()
+	defer t.Unlock()
+	t.skip(only(t.header.Seq).minus(t.closed).minus(t.waiting))
 }
 
 func (t *turn) skip(lost spans) {
-	t.closed, t.missed = t.closed.plus(lost).covered(maxClosedRuns), t.missed+lost.count()
+	t.closed, t.missed = t.closed.plus(lost).covered(maxClosedRuns), t.missed+lost.minus(between(0, t.since)).count()
 	t.unsaved = t.unsaved || len(lost) > 0
 	t.notify()
 }
 
 func (t *turn) absent() spans { return t.held.minus(t.closed).minus(t.waiting) }
 
-// wants reports whether the message is waiting, and returns the predecessors that it lacks.
-func (t *turn) wants() (lacking spans, waiting bool) {
-	t.service.orders.mu.Lock()
-	defer t.service.orders.mu.Unlock()
-	if !t.waiting.has(t.header.Seq) {
-		return nil, false
-	}
-	return t.absent(), true
-}
+func (t *turn) isQueued() bool { return len(t.waiting.intersect(t.before)) > 0 }
 
 // await waits for the predecessors, and returns how many have been skipped. The caller must call
-// end if the error is nil.
+// start if the error is nil.
 func (t *turn) await(ctx context.Context) (missed uint64, _ error) {
-	s := t.service
-	s.orders.mu.Lock()
-	for wait := t.delay(); wait > 0; wait = t.delay() {
-		changed := t.changed
-		s.orders.mu.Unlock()
+	t.Lock()
+	if !t.sleep(ctx, t.untilTurn) {
+		t.Unlock()
+		return 0, ctx.Err()
+	}
+	h, lost := t.header, t.before.minus(t.closed)
+	unknown := unpackSpans(h.Unknown)
+	if len(unknown) == 0 && t.before.has(h.First-1) { // Release 0.8.0, without a datastore.
+		unknown = between(0, h.First)
+	}
+	gap := slices.DeleteFunc(lost.minus(unknown), func(r span) bool { return r.lo < h.First && r.isJump() })
+	if t.restored {
+		gap = t.neverHandled(gap)
+	}
+	t.unknown = t.unknown.plus(lost.intersect(unknown).minus(between(0, max(t.since, t.first)))).newest(anyCount)
+	missed = t.missed + gap.minus(between(0, t.since)).count()
+	unsaved, seq := t.unsaved || len(lost) > 0 || h.First > t.first || t.restored || time.Since(t.saved) > time.Minute, only(h.Seq)
+	t.closed, t.waiting, t.starting = t.closed.plus(lost).plus(seq).covered(maxClosedRuns), t.waiting.minus(seq), t.starting.plus(seq)
+	t.first, t.since, t.missed, t.unsaved, t.restored = max(t.first, h.First), min(t.since, h.Seq), 0, false, false
+	timeout, _ := timeouts(h)
+	t.handling[h.Seq], t.credit = time.Now().Add(timeout), min(t.credit+creditPerTurn, creditPerCall*int(t.waiting.count()))
+	if unsaved {
+		t.saved = time.Now()
+		defer t.save()
+	}
+	close(t.turns[h.Seq])
+	delete(t.turns, h.Seq)
+	t.notify()
+	t.Unlock()
+	return missed, nil
+}
+
+// save persists which messages must not be delivered any longer.
+func (t *turn) save() {
+	saved := t.service.inbox.putNote(t.service.group, keyOf(t.stream.sender, t.stream.id(0)), func() []byte {
+		t.Lock()
+		defer t.Unlock()
+		return wire.Pack(&wire.ServersHeader{First: t.first, Held: t.closed.covered(maxClosedRuns).pack()})
+	})
+	if saved != nil {
+		<-saved
+	}
+}
+
+// neverHandled returns those of the messages that follow the last one that an earlier run has
+// handled.
+func (t *turn) neverHandled(lost spans) spans {
+	var last uint64
+	for seq := range lost.newest(16 * maxHeld).all() {
+		if t.service.outcomeOf(t.stream, seq) != unseen {
+			last = seq
+		}
+	}
+	return lost.minus(between(0, last+1))
+}
+
+// sleep releases the lock for the time that delay returns, or until its channel is closed, and
+// repeats that until the time is not positive. It returns false if ctx is done first.
+func (t *turn) sleep(ctx context.Context, delay func() (time.Duration, <-chan struct{})) bool {
+	for wait, changed := delay(); wait > 0 && ctx.Err() == nil; wait, changed = delay() {
+		t.Unlock()
 		select {
 		case <-changed:
 		case <-time.After(wait):
 		case <-ctx.Done():
-			return 0, ctx.Err()
 		}
-		s.orders.mu.Lock()
+		t.Lock()
 	}
-	lost := t.before.minus(t.closed)
-	gap := t.realMessages(lost)
-	if t.first != 0 && t.before.has(t.header.First-1) {
-		t.unknown = t.unknown.plus(lost.minus(gap).minus(between(0, t.first))).newest(1 << 62)
-	}
-	switch {
-	case t.restored:
-		t.missed += s.neverHandled(t.stream, gap)
-	case t.first != 0: // Otherwise this node has only just subscribed.
-		t.missed += gap.count()
-	}
-	unsaved, seq := t.unsaved || len(lost) > 0 || t.header.First > t.first || time.Since(t.saved) > time.Minute, only(t.header.Seq)
-	if t.restored = false; unsaved {
-		t.saved = time.Now()
-	}
-	t.closed, t.waiting = t.closed.plus(lost).plus(seq).covered(maxClosedRuns), t.waiting.minus(seq)
-	t.first, t.progress, t.handling[t.header.Seq] = max(t.first, t.header.First), time.Now(), time.Time{}
-	missed, t.missed, t.unsaved = t.missed, 0, false
-	s.orders.mu.Unlock()
-	if unsaved {
-		s.inbox.putNote(s.group, keyOf(t.stream.sender, t.stream.id(0)), func() []byte {
-			s.orders.mu.Lock()
-			defer s.orders.mu.Unlock()
-			return wire.Pack(&wire.ServersHeader{First: t.first, Held: t.closed.covered(maxClosedRuns).pack()})
-		})
-	}
-	return missed, nil
+	return ctx.Err() == nil
 }
 
-// realMessages returns those of the numbers that the sender has used. It leaves out many between
-// its runs. If it has a datastore, it lists the latest such jumps as running.
-func (t *turn) realMessages(numbers spans) spans {
-	if t.before.has(t.header.First - 1) {
-		return numbers.minus(between(0, t.header.First))
+// untilTurn is the delay for the predecessors that are waiting, missing or being handled. A
+// message waits for a handler no longer than the handler's sender would have. So that a backlog is
+// bounded, it waits for all of them no longer than a copy of it is kept.
+func (t *turn) untilTurn() (wait time.Duration, _ <-chan struct{}) {
+	if ahead := t.waiting.intersect(t.before); len(ahead) > 0 {
+		return time.Hour, t.turns[ahead[len(ahead)-1].hi-1]
 	}
-	return slices.DeleteFunc(slices.Clone(numbers), func(r span) bool { return r.lo < t.header.First && r.isJump() })
-}
-
-// neverHandled returns how many of the messages follow the last one that an earlier run has
-// handled.
-func (s *Service) neverHandled(from stream, lost spans) uint64 {
-	var last uint64
-	for seq := range lost.newest(16 * maxHeld).all() {
-		if s.inbox.outcomeOf(keyOf(from.sender, from.id(seq))) != unseen {
-			last = seq
-		}
-	}
-	return lost.minus(between(0, last+1)).count()
-}
-
-// delay returns how long to wait before it is called again, or 0 if the message may be handled.
-func (t *turn) delay() (wait time.Duration) {
 	if absent := t.absent(); len(absent) > 0 {
 		if wait = GapTimeout - min(time.Since(t.arrived), time.Since(t.filled)); wait > 0 {
-			return wait
+			return wait, t.changed
+		}
+		if t.service.inbox.covers(time.UnixMicro(int64(absent[0].lo))) { // This node is older than their run.
+			t.since = min(t.since, absent[0].lo)
 		}
 		t.skip(absent)
 	}
-	if len(t.waiting.intersect(t.before)) > 0 {
-		return GapTimeout
-	}
-	limit := GapTimeout
-	if time.Since(t.arrived) > maxBacklogTime {
-		limit /= time.Duration(t.waiting.count())
-	}
-	wait = 0
-	for seq, began := range t.handling {
-		if t.before.has(seq) && began.IsZero() {
-			return GapTimeout
-		} else if t.before.has(seq) {
-			wait = max(wait, limit-time.Since(began))
+	for seq, until := range t.handling {
+		if t.before.has(seq) {
+			wait = max(wait, time.Until(until))
 		}
 	}
-	return wait
+	_, limit := timeouts(t.header)
+	return min(wait, limit-time.Since(t.arrived)), t.changed
 }
 
-// start records that the handler is being called.
-func (t *turn) start() {
-	t.service.orders.mu.Lock()
-	defer t.service.orders.mu.Unlock()
-	t.handling[t.header.Seq] = time.Now()
-	t.notify()
+// start waits until the handlers of the predecessors have started. The caller must then call the
+// handler, and pass(true).
+func (t *turn) start(ctx context.Context) {
+	t.Lock()
+	defer t.Unlock()
+	t.sleep(ctx, func() (time.Duration, <-chan struct{}) {
+		return time.Hour * time.Duration(len(t.starting.intersect(t.before))), t.changed
+	})
+	time.AfterFunc(headStart, func() { t.pass(false) })
 }
 
-func (t *turn) end() {
-	t.service.orders.mu.Lock()
-	defer t.service.orders.mu.Unlock()
-	delete(t.handling, t.header.Seq)
-	t.progress = time.Now()
+// pass records that the handler has started, or has ended.
+func (t *turn) pass(ended bool) {
+	t.Lock()
+	defer t.Unlock()
+	if t.starting = t.starting.minus(only(t.header.Seq)); ended {
+		delete(t.handling, t.header.Seq)
+	}
 	t.notify()
 }
 
 // unseen returns the oldest of the offered messages that this node has yet to get. Those that it
 // can only count as missed come after all others.
 func (s *Service) unseen(from stream, offered spans) spans {
+	if !s.node.Serves(pointers.Key(from.object)) {
+		return nil
+	}
 	var skipped spans
-	s.orders.mu.Lock()
-	if o := s.orders.streams[from]; o != nil {
+	s.mu.Lock()
+	if o := s.orders[from]; o != nil {
+		o.Lock()
 		skipped = slices.DeleteFunc(offered.intersect(o.unknown), span.isJump) // A digest may cover unused numbers.
 		offered = offered.minus(o.closed).minus(o.waiting)
+		o.Unlock()
 	}
-	s.orders.mu.Unlock()
+	s.mu.Unlock()
 	if wanted := s.oldestUnseen(from, offered); len(wanted) > 0 {
 		return wanted
 	}
@@ -299,7 +288,7 @@ func (r span) isJump() bool { return r.hi-r.lo >= minJump }
 
 func (s *Service) oldestUnseen(from stream, offered spans) (wanted spans) {
 	for seq := range offered.newest(16 * maxHeld).all() {
-		if s.inbox.outcomeOf(keyOf(from.sender, from.id(seq))) != unseen {
+		if s.outcomeOf(from, seq) != unseen {
 			continue
 		}
 		if wanted = wanted.plus(only(seq)); wanted.count() == maxPushes || len(wanted) == maxRuns {
@@ -309,8 +298,8 @@ func (s *Service) oldestUnseen(from stream, offered spans) (wanted spans) {
 	return wanted
 }
 
-func (all *orders) sweep() {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	maps.DeleteFunc(all.streams, func(_ stream, o *order) bool { return len(o.waiting) == 0 && time.Since(o.progress) > streamTTL })
+func (o *order) isIdle() bool {
+	o.Lock()
+	defer o.Unlock()
+	return len(o.waiting) == 0 && time.Since(o.saved) > streamTTL+time.Minute
 }

@@ -2,9 +2,6 @@ package fanout
 
 import (
 	"context"
-	"maps"
-	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -15,219 +12,176 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A repairQueue holds messages that some servers may have missed because they were partitioned or
-// down. The servers receive the messages if they recover before those expire.
-type repairQueue struct {
-	added    job.Signal
-	maxBytes int
-	dropped  func(*delivery) // called with mu held
+// repairInterval is how often a sender tries a server that lacks messages.
+const repairInterval = 2 * time.Second
 
-	mu         sync.Mutex  // also guards the fields of the deliveries
-	deliveries []*delivery // oldest first
-	bytes      int         // total size of the deliveries
-	draining   map[backlogKey]bool
-	querying   map[object]bool
+// A backlog is what a sender knows about a server that has not confirmed all its messages.
+type backlog struct {
+	lacked     spans
+	confirmed  spans
+	queued     spans // they wait at the server
+	attempted  spans // a copy may have arrived
+	subscribed spans // the server was known when their calls began
+	draining   bool
 }
 
-// A backlogKey identifies the messages to one object that one server lacks.
-type backlogKey struct {
-	server idspace.ID
-	object
-}
-
-type object struct {
-	guid idspace.ID
-	app  string
-}
-
-func (d *delivery) object() object { return objectOf(d.message.Guid, d.message.App) }
-
-const (
-	// repairInterval is how often a server that lacks messages is tried.
-	repairInterval = 2 * time.Second
-	// deliveryOverhead and recipientOverhead are the memory that a queued message needs in addition to
-	// its payload, in bytes.
-	deliveryOverhead  = 768
-	recipientOverhead = 128
-)
-
-// add queues a delivery, unless it needs no repair.
-func (q *repairQueue) add(d *delivery) {
-	if !d.needsRepair() {
-		q.dropped(d)
-		return
-	}
-	maps.DeleteFunc(d.servers, func(id idspace.ID, to *recipient) bool {
-		_, confirmed := d.handled[wire.ServerRefTo(id)]
-		return to.answered || confirmed
-	})
-	d.handled, d.subtrees, d.unconfirmed = nil, nil, nil
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.deliveries = append(q.deliveries, d)
-	q.resize(d)
-	q.added.Notify()
-}
-
-// resize updates the size of a queued delivery, and drops the oldest ones to stay within maxBytes.
-// q.mu must be held.
-func (q *repairQueue) resize(d *delivery) {
-	size := len(d.message.Payload) + deliveryOverhead + recipientOverhead*len(d.servers)
-	q.bytes, d.size = q.bytes+size-d.size, size
-	for q.bytes > q.maxBytes {
-		oldest := q.deliveries[0]
-		q.deliveries[0], q.deliveries = nil, q.deliveries[1:]
-		q.bytes, oldest.expires = q.bytes-oldest.size, time.Time{}
-		q.dropped(oldest)
-	}
-}
-
-func (q *repairQueue) size() int {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.bytes
-}
-
-// needsRepair reports whether a server may still lack the message, and the message has not expired.
-func (d *delivery) needsRepair() bool {
-	return time.Now().Before(d.expires) && (d.multicast || !d.isAnswered())
-}
-
-// isAnswered reports whether all direct recipients have answered.
-func (d *delivery) isAnswered() bool {
-	for _, to := range d.servers {
-		if !to.answered {
-			return false
-		}
-	}
-	return true
-}
-
-// prune drops finished and expired deliveries, and returns the remaining ones.
-func (q *repairQueue) prune() []*delivery {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.deliveries = slices.DeleteFunc(q.deliveries, func(d *delivery) bool {
-		if d.needsRepair() {
-			return false
-		}
-		q.bytes -= d.size
-		q.dropped(d)
-		return true
-	})
-	return slices.Clone(q.deliveries)
-}
-
-// repair resends queued messages to servers that may lack them, until ctx is done.
+// repair sends the kept messages to the servers that may lack them, until ctx is done.
 func (s *Service) repair(ctx context.Context) {
 	for {
 		select {
-		case <-s.repairs.added:
+		case <-s.buffer.added:
 		case <-ctx.Done():
 			return
 		}
-		for job.Sleep(ctx, repairInterval) {
-			deliveries := s.repairs.prune()
-			if len(deliveries) == 0 {
-				break
-			}
-			s.startDraining(ctx, deliveries)
-			s.startQueries(ctx, deliveries)
+		for job.Sleep(ctx, gossipInterval) && s.startRepairs(ctx) {
 		}
 	}
 }
 
-// offer sends a server the queued messages to o that it asks for.
+// startRepairs starts the work that is due. It reports whether any messages are kept.
+func (s *Service) startRepairs(ctx context.Context) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	var rumors []*keptStream
+	for _, ks := range s.buffer.streams {
+		for _, k := range ks.messages {
+			if !now.Before(k.expires) {
+				s.drop(k)
+			}
+		}
+		switch {
+		case ks.next.After(now):
+		case ks.sender == s.cfg.Self:
+			ks.next = now.Add(repairInterval)
+			s.settleConfirmed(ks)
+			s.startDraining(ks)
+			ks.searching = ks.searching || (ks.toAll && s.group.Go(func() { s.search(ctx, ks) }))
+		case len(s.toOffer(ks)) > 0:
+			rumors = append(rumors, ks)
+		}
+	}
+	s.startRound(ctx, rumors)
+	s.shrink()
+	return len(s.buffer.streams) > 0
+}
+
+// lacks records that a server lacks some of the messages of ks, and returns its backlog.
+func (s *Service) lacks(ks *keptStream, id idspace.ID, messages spans) *backlog {
+	b := ks.backlogs[id]
+	if b == nil {
+		if b = new(backlog); len(ks.kept) > 0 && len(ks.backlogs) < wire.MaxServers {
+			ks.backlogs[id] = b
+			s.buffer.bytes += backlogOverhead
+		}
+	}
+	b.lacked, b.queued = b.lacked.plus(messages.intersect(ks.kept)), b.queued.minus(messages)
+	return b
+}
+
+// settleConfirmed settles the messages that all servers have. It keeps those that were multicast,
+// because a server that is down is not known.
+func (s *Service) settleConfirmed(ks *keptStream) {
+	confirmed := ks.kept
+	for id, b := range ks.backlogs {
+		for _, set := range []*spans{&b.lacked, &b.confirmed, &b.queued, &b.attempted, &b.subscribed} {
+			*set = set.intersect(ks.kept)
+		}
+		if confirmed = confirmed.minus(b.lacked.minus(b.confirmed)); len(b.lacked) == 0 && len(ks.kept) > 0 {
+			delete(ks.backlogs, id)
+			s.buffer.bytes -= backlogOverhead
+		}
+	}
+	for seq := range confirmed.all() {
+		k := ks.messages[seq]
+		if k.listed && (!k.multicast || ks.found.has(seq)) {
+			s.settle(ks.object, seq)
+		}
+		if !k.multicast {
+			s.drop(k)
+		}
+	}
+}
+
+// offer sends a server the kept messages to o that it asks for, and the others that it lacks.
 func (s *Service) offer(id idspace.ID, o object, wants spans) {
-	var wanted []*delivery
-	q := &s.repairs
-	q.mu.Lock()
-	for _, d := range q.deliveries {
-		if d.object() == o && (wants.has(d.seq) || d.servers[id] != nil) {
-			d.addLacking(id[:])
-			wanted = append(wanted, d)
-		}
-	}
-	q.mu.Unlock()
-	for key, backlog := range q.takeBacklogs(wanted, id) {
-		s.group.Go(func() { s.drain(s.group.Context(), key, backlog) })
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if ks := s.buffer.streams[stream{s.cfg.Self, o}]; ks != nil {
+		s.drain(ks, id, s.lacks(ks, id, wants))
 	}
 }
 
-// startDraining sends the servers the deliveries that they lack, in the background.
-func (s *Service) startDraining(ctx context.Context, deliveries []*delivery) {
-	for key, backlog := range s.repairs.takeBacklogs(deliveries) {
-		s.group.Go(func() { s.drain(ctx, key, backlog) })
+func (s *Service) startDraining(ks *keptStream) {
+	for id, b := range ks.backlogs {
+		s.drain(ks, id, b)
 	}
 }
 
-// takeBacklogs returns the messages that each server lacks, oldest first. It omits the backlogs
-// that are already being drained, and marks the others as such. Any servers that are given are the
-// only ones considered.
-func (q *repairQueue) takeBacklogs(deliveries []*delivery, servers ...idspace.ID) map[backlogKey][]*delivery {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	backlogs := make(map[backlogKey][]*delivery)
-	for _, d := range deliveries {
-		for id, to := range d.servers {
-			selected := servers == nil || slices.Contains(servers, id)
-			if key := (backlogKey{id, d.object()}); selected && !to.answered && !q.draining[key] {
-				backlogs[key] = append(backlogs[key], d)
-			}
-		}
+// drain sends a server its backlog in the background, unless that is in progress. The first message
+// probes the server, so an unresponsive one costs one message per attempt, however many it has
+// missed.
+func (s *Service) drain(ks *keptStream, id idspace.ID, b *backlog) {
+	send, ask := holding{kept: ks.kept.intersect(b.lacked).minus(b.confirmed), lacking: b.lacked.minus(b.queued), own: true}.plan()
+	all := send.plus(ask)
+	if b.draining || len(all) == 0 {
+		return
 	}
-	for key := range backlogs {
-		q.draining[key] = true
-	}
-	return backlogs
-}
-
-// drain sends a server its backlog. The first message probes the server, so an unresponsive server
-// costs one message per attempt, however many it has missed.
-func (s *Service) drain(ctx context.Context, key backlogKey, backlog []*delivery) {
-	if s.resend(ctx, key.server, backlog[0]) {
+	b.draining = s.group.Go(func() {
 		var stop atomic.Bool
 		var calls errgroup.Group
 		calls.SetLimit(maxConcurrentSends)
-		for _, d := range backlog[1:] {
+		stop.Store(!s.resend(ks, id, b, all[0].lo))
+		for seq := range all.minus(only(all[0].lo)).all() {
+			if stop.Load() {
+				break
+			}
 			calls.Go(func() error {
-				if !stop.Load() && !s.resend(ctx, key.server, d) {
-					stop.Store(true)
-				}
+				stop.CompareAndSwap(false, !s.resend(ks, id, b, seq))
 				return nil
 			})
 		}
 		_ = calls.Wait() // always nil
-	}
-	s.repairs.mu.Lock()
-	defer s.repairs.mu.Unlock()
-	delete(s.repairs.draining, key)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		b.draining = false
+	})
 }
 
-// resend sends a message to a server that lacks it. It reports whether to continue with the next.
-func (s *Service) resend(ctx context.Context, id idspace.ID, d *delivery) (ok bool) {
-	s.repairs.mu.Lock()
-	to, began := d.servers[id], time.Now()
-	m := d.copyFor(to)
-	s.repairs.mu.Unlock()
-	if m.KeepMs == 0 {
-		return true // The message has expired.
+// resend sends a message to a server again. It reports whether to continue with the next.
+func (s *Service) resend(ks *keptStream, id idspace.ID, b *backlog, seq uint64) (ok bool) {
+	s.mu.Lock()
+	k, subscribed, attempted := ks.messages[seq], b.subscribed.has(seq), b.attempted.has(seq)
+	s.mu.Unlock()
+	if k == nil || !time.Now().Before(k.expires) {
+		return true
 	}
-	ctx, cancel := context.WithTimeout(ctx, minRoundTimeout)
+	var firstSent time.Time
+	if attempted || k.multicast {
+		firstSent = k.began
+	}
+	m := k.copy(firstSent)
+	m.Repair, m.Subscribed = true, subscribed
+	ctx, cancel := context.WithTimeout(s.group.Context(), minRoundTimeout)
 	defer cancel()
 	answer, err := s.node.sendToServer(ctx, id, m)
-	answered := err == nil && !isEmpty(answer)
-	refusedForGood := err != nil && isPermanent(err)
-	ok = answered || refusedForGood
-	if ok {
-		s.unresponsive.record(id, true)
+	if ok = isPermanent(err) || (err == nil && !isEmpty(answer)); ok {
+		s.unresponsive.Remove(id)
 	}
-	if wants := answer.GetWants(); len(wants) > 0 {
-		s.offer(id, d.object(), unpackSpans(wants))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if mayHaveArrived(answer, err) {
+		b.attempted = b.attempted.plus(only(seq))
 	}
-	s.repairs.mu.Lock()
-	defer s.repairs.mu.Unlock()
-	d.noteAttempt(to, began, answer, err)
-	to.answered = ok && !answer.GetWaiting() // A restart loses a message that is waiting.
+	switch {
+	case !ok:
+	case err != nil:
+		b.confirmed = b.confirmed.plus(only(seq))
+	case answer.Waiting: // A restart would lose it.
+		b.queued = b.queued.plus(only(seq))
+		s.lacks(ks, id, unpackSpans(answer.Wants))
+	default:
+		b.confirmed = b.confirmed.plus(only(seq)).plus(b.queued.intersect(predecessors(k.header)))
+	}
 	return ok
 }

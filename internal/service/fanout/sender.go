@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -25,10 +28,17 @@ type Node interface {
 }
 
 // A sender encodes messages and decodes their answers.
-type sender struct{ Node }
+type sender struct {
+	Node
+	sends *semaphore.Weighted // see maxSends
+}
 
+// sendToServer waits while this node is congested. A further round would also query the roots.
 func (s sender) sendToServer(ctx context.Context, to idspace.ID, m *wire.ServersMessage) (*wire.ServersAnswer, error) {
 	d, err := s.SendTo(ctx, to, app, wire.Pack(m))
+	for errors.Is(err, overlay.ErrBusy) && !errors.Is(err, overlay.ErrPeerBusy) && job.Sleep(ctx, job.Jitter(minRoundTimeout/4)) {
+		d, err = s.SendTo(ctx, to, app, wire.Pack(m))
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -66,9 +76,10 @@ func (s sender) sendToSubtree(ctx context.Context, subtree *wire.Unanswered, m *
 	return subtreeResult{}, errNoNodes
 }
 
-// isUndelivered reports whether an error of sendToServer proves that the message was not delivered.
-func isUndelivered(err error) bool {
-	return errors.Is(err, overlay.ErrNoRoute) || errors.Is(err, overlay.ErrBusy) || errors.Is(err, overlay.ErrUnknown)
+// mayHaveArrived reports whether a server may have a message that it has not confirmed.
+func mayHaveArrived(answer *wire.ServersAnswer, err error) bool {
+	undelivered := errors.Is(err, overlay.ErrNoRoute) || errors.Is(err, overlay.ErrBusy) || errors.Is(err, overlay.ErrUnknown)
+	return (err != nil && !undelivered) || len(answer.GetLacking()) > 0
 }
 
 // isPermanent is like overlay.IsPermanent, and also true if the peer cannot rule out a duplicate.

@@ -19,8 +19,7 @@ func (s *Service) handle(ctx context.Context, in overlay.Inbound) ([]byte, error
 	if err != nil {
 		return nil, err
 	}
-	key := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
-	if !s.node.Serves(key) {
+	if !s.node.Serves(pointers.Key(objectOf(m.Guid, m.App))) {
 		return wire.Pack(new(wire.ServersAnswer)), nil
 	}
 	if len(m.Recent) > 0 {
@@ -29,10 +28,10 @@ func (s *Service) handle(ctx context.Context, in overlay.Inbound) ([]byte, error
 	var h *wire.ServersHeader
 	if m.Header != nil {
 		var sender idspace.ID
-		if h, sender, err = s.verify(m); err != nil || sender != in.From {
+		if h, sender, err = s.verify(m, in.By); err != nil || sender != in.From {
 			return nil, errors.Join(errors.New("the message is not its sender's"), err)
 		}
-		s.copies.settle(stream{sender, objectOf(m.Guid, m.App)}, unpackSpans(m.Settled))
+		s.dropSettled(stream{sender, objectOf(m.Guid, m.App)}, unpackSpans(m.Settled))
 		if in.Authenticated = in.Authenticated || isRecent(h); !in.Authenticated {
 			h = nil // A replay must count for no more than a forgery.
 		}
@@ -47,9 +46,6 @@ const handlerTimeout = MaxSendTime - maxRoundTimeout
 
 var errHandlerTimeout = fmt.Errorf("%w: a handler of RouteToAll has at most %v", context.DeadlineExceeded, handlerTimeout)
 
-// wantDelay is how long a message waits for a missing predecessor before its answer asks for it.
-const wantDelay = 100 * time.Millisecond
-
 // receive handles m, whose header h may be nil, once. It answers duplicates with the same result.
 func (s *Service) receive(ctx context.Context, in overlay.Inbound, m *wire.ServersMessage, h *wire.ServersHeader) (*wire.ServersAnswer, error) {
 	if deadline, ok := ctx.Deadline(); ok {
@@ -58,29 +54,36 @@ func (s *Service) receive(ctx context.Context, in overlay.Inbound, m *wire.Serve
 		defer cancel()
 	}
 	t, done, err := s.startHandler(in, m, h, true)
+	if h != nil { // A sender that is waiting for this answer is not silent.
+		from := stream{in.From, objectOf(m.Guid, m.App)}
+		s.hear(from, m, h, maxQuiet)
+		defer s.hear(from, m, h, milliseconds(m.QuietMs))
+	}
 	if errors.Is(err, errBacklog) {
-		return &wire.ServersAnswer{Lacking: s.cfg.Self[:], Waiting: true, Wants: t.lacks().pack()}, nil
+		return t.describe(&wire.ServersAnswer{Lacking: s.cfg.Self[:], Waiting: true, Behind: true}), nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	var wants spans
-	var waiting bool
-	for check := time.After(wantDelay); done != nil && len(wants) == 0; {
+	cost, began := creditPerCall, time.Now()
+	if m.Repair || in.Multicast { // A message that is sent directly follows a multicast.
+		cost = 0
+	}
+	behind := t != nil && t.isBehind(ctx, cost)
+	if done != nil && !behind {
 		select {
 		case <-done:
-			done = nil
 		case <-ctx.Done():
-			done = nil
-		case <-check:
-		}
-		if t != nil {
-			wants, waiting = t.wants()
 		}
 	}
-	answer := s.answerOf(s.inbox.outcomeOf(s.inbox.keyFor(in.From, m.Id, m.Header != nil)))
-	answer.Wants, answer.Waiting = wants.newest(maxHeld).pack(), waiting
-	return answer, nil
+	answer := &wire.ServersAnswer{Behind: behind}
+	if t != nil {
+		t.describe(answer)
+	}
+	if m.ToAll {
+		answer.WorkMs = inMilliseconds(time.Since(began))
+	}
+	return s.withOutcome(answer, s.inbox.outcomeOf(s.inbox.keyFor(in.From, m.Id, m.Header != nil))), nil
 }
 
 // startHandler runs the handler in the background, in the message's turn, unless the message has
@@ -88,12 +91,12 @@ func (s *Service) receive(ctx context.Context, in overlay.Inbound, m *wire.Serve
 // handler has returned, or nil if it already has.
 func (s *Service) startHandler(in overlay.Inbound, m *wire.ServersMessage, h *wire.ServersHeader, direct bool) (*turn, <-chan struct{}, error) {
 	from, key := stream{in.From, objectOf(m.Guid, m.App)}, s.inbox.keyFor(in.From, m.Id, m.Header != nil)
-	t := s.turnOf(from, h, direct)
-	if t != nil && s.inbox.outcomeOf(key) == unseen && t.isBeyondBacklog() {
+	t, full := s.turnOf(from, m, h, direct)
+	if full && s.inbox.outcomeOf(key) == unseen {
 		return t, nil, errBacklog
 	}
 	if !s.group.Enter() {
-		return nil, nil, errStopped
+		return nil, nil, overlay.ErrLeft
 	}
 	if s.inbox.isFull() {
 		s.inbox.sweep(s.group.Context())
@@ -112,7 +115,7 @@ func (s *Service) startHandler(in overlay.Inbound, m *wire.ServersMessage, h *wi
 		t.refuse()
 	}
 	if isNew && h != nil {
-		s.keep(from, m, h)
+		s.keepCopy(from, m, h)
 	}
 	if isNew && t != nil && !t.enter() {
 		s.inbox.end(key, failed)
@@ -123,7 +126,7 @@ func (s *Service) startHandler(in overlay.Inbound, m *wire.ServersMessage, h *wi
 		return t, done, err
 	}
 	in.ID, in.App, in.Payload, in.Multicast = m.Id, m.App, m.Payload, true
-	in.GUID, in.Key = from.guid, from.guid
+	in.GUID, in.Key = from.GUID, from.GUID
 	if h != nil {
 		in.Payload = bytes.Clone(in.Payload) // The handler may change it, and the copy is relayed.
 	}
@@ -140,11 +143,11 @@ func (s *Service) runHandler(in overlay.Inbound, key messageKey, expires minute,
 		if in.Missed, err = t.await(s.group.Context()); err != nil {
 			return // The next run can still get it.
 		}
-		defer t.end()
+		defer t.pass(true)
 	}
 	s.inbox.put(s.group.Context(), storeKey(expires, keyOf(in.From, in.ID)), nil)
 	if t != nil {
-		t.start()
+		t.start(s.group.Context())
 	}
 	ctx, cancel := context.WithTimeoutCause(s.group.Context(), handlerTimeout, errHandlerTimeout)
 	defer cancel()
@@ -155,16 +158,18 @@ func (s *Service) runHandler(in overlay.Inbound, key messageKey, expires minute,
 	}
 }
 
-// answerOf returns this node's answer for a message. While the handler is running, the answer shows
-// that this node is alive, and makes the sender ask again.
-func (s *Service) answerOf(o outcome) *wire.ServersAnswer {
+// withOutcome adds the outcome of a message to an answer. While the handler is running, the answer
+// shows that this node is alive, and makes the sender ask again.
+func (s *Service) withOutcome(a *wire.ServersAnswer, o outcome) *wire.ServersAnswer {
 	switch ref := wire.ServerRefTo(s.cfg.Self); o {
 	case handled:
-		return &wire.ServersAnswer{Handled: ref[:]}
+		a.Handled, a.Waiting = ref[:], false
 	case failed:
-		return &wire.ServersAnswer{Failed: ref[:]}
+		a.Failed, a.Waiting = ref[:], false
+	default:
+		a.Lacking = s.cfg.Self[:]
 	}
-	return &wire.ServersAnswer{Lacking: s.cfg.Self[:]}
+	return a
 }
 
 // answerQuery reports whether this node lacks any of the messages ids of the sender from. For a
@@ -172,7 +177,7 @@ func (s *Service) answerOf(o outcome) *wire.ServersAnswer {
 func (s *Service) answerQuery(from idspace.ID, ids []uint64) *wire.ServersAnswer {
 	for _, id := range ids {
 		if o := s.inbox.outcomeOf(s.inbox.keyFor(from, id, false)); o == unseen || len(ids) == 1 {
-			return s.answerOf(o)
+			return s.withOutcome(new(wire.ServersAnswer), o)
 		}
 	}
 	return new(wire.ServersAnswer)

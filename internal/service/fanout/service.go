@@ -3,8 +3,10 @@ package fanout
 import (
 	"bytes"
 	"context"
-	"errors"
+	"maps"
+	"math/rand/v2"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -31,18 +33,22 @@ type Service struct {
 	node         sender
 	cfg          Config
 	inbox        *inbox
-	last         lru.Cache[string, audience] // recipients of the last message to each object
+	last         lru.Cache[object, audience] // recipients of the last message to each object
 	unresponsive unresponsiveSet
-	repairs      repairQueue
-	outbox       outbox
-	orders       orders
-	copies       copies
+	run          uint32                           // distinguishes this run from earlier ones
+	heard        lru.Cache[messageKey, time.Time] // when each run of a sender was last heard, or answered
 	rounds       atomic.Uint64
 	pushes       *rate.Limiter
 	lastFailure  atomic.Pointer[time.Time] // see NeighborFailed
 
 	queriedObjects   *semaphore.Weighted // see maxQueriedObjects
 	repairMulticasts *semaphore.Weighted // see maxRepairMulticasts
+	runningRounds    *semaphore.Weighted // see maxRounds
+
+	mu     sync.Mutex
+	outbox map[object]*outStream
+	orders map[stream]*order
+	buffer buffer
 }
 
 // Config configures a Service.
@@ -65,9 +71,6 @@ const MaxRepairTime = 10 * time.Minute
 // app is the reserved application that carries the messages.
 const app = "/tapestry/to-servers"
 
-// errStopped is the reply of a node whose Service has stopped.
-var errStopped = errors.New("the node has left")
-
 const (
 	// MaxSendTime bounds a call of Send.
 	MaxSendTime = time.Minute
@@ -80,25 +83,20 @@ const (
 
 // Open returns a Service that knows the messages received in an earlier run. It does not call n.
 func Open(ctx context.Context, n Node, cfg Config) (*Service, error) {
-	last, err := lru.New[string, audience](maxAudiences)
-	if err != nil {
-		panic(err) // maxAudiences is positive
-	}
 	in, err := openInbox(ctx, cfg.Datastore, cfg.Prefix)
 	if err != nil {
 		return nil, overlay.DatastoreError(err)
 	}
-	s := &Service{
-		outbox: outbox{streams: map[object]*outStream{}}, orders: orders{streams: map[stream]*order{}},
-		copies: copies{added: job.NewSignal(), streams: map[stream]*rumor{}}, pushes: rate.NewLimiter(pushRate, pushRate),
-		group: job.NewGroup(), node: sender{n}, cfg: cfg, last: last, inbox: in,
-		repairs: repairQueue{added: job.NewSignal(), maxBytes: cfg.RepairBytes, draining: make(map[backlogKey]bool), querying: make(map[object]bool)},
+	return &Service{
+		group: job.NewGroup(), node: sender{n, semaphore.NewWeighted(maxSends)}, cfg: cfg, inbox: in, run: rand.Uint32(), last: newCache[object, audience](maxAudiences),
+		heard: newCache[messageKey, time.Time](maxStreams), unresponsive: unresponsiveSet{newCache[idspace.ID, time.Time](maxStreams)},
+		outbox: map[object]*outStream{}, orders: map[stream]*order{}, pushes: rate.NewLimiter(pushRate, pushRate),
+		buffer: buffer{added: job.NewSignal(), streams: map[stream]*keptStream{}},
 
 		queriedObjects:   semaphore.NewWeighted(maxQueriedObjects),
 		repairMulticasts: semaphore.NewWeighted(maxRepairMulticasts),
-	}
-	s.repairs.dropped = s.release
-	return s, nil
+		runningRounds:    semaphore.NewWeighted(maxRounds),
+	}, nil
 }
 
 // Start registers the handlers and starts the background work.
@@ -109,14 +107,15 @@ func (s *Service) Start() {
 	if s.cfg.Key != nil {
 		s.node.Handle(gossipApp, overlay.Handler{Deliver: s.handleGossip})
 		s.node.HandleMerge(gossipApp, merge)
-		s.group.Go(func() { s.gossip(ctx) })
 	}
 	s.group.Go(func() { s.repair(ctx) })
 	s.group.Go(func() {
 		for job.Sleep(ctx, time.Minute) {
 			s.inbox.sweep(ctx)
-			s.outbox.sweep()
-			s.orders.sweep()
+			s.mu.Lock()
+			maps.DeleteFunc(s.orders, func(_ stream, o *order) bool { return o.isIdle() })
+			maps.DeleteFunc(s.outbox, func(_ object, st *outStream) bool { return time.Since(st.used) > streamTTL })
+			s.mu.Unlock()
 		}
 	})
 }
@@ -140,7 +139,7 @@ func mergeAnswers(a, b []byte) []byte {
 	both := &wire.ServersAnswer{
 		Handled: slices.Concat(x.Handled, y.Handled), MoreHandled: x.MoreHandled + y.MoreHandled,
 		Failed: slices.Concat(x.Failed, y.Failed), MoreFailed: x.MoreFailed + y.MoreFailed,
-		Lacking: slices.Concat(x.Lacking, y.Lacking),
+		Lacking: slices.Concat(x.Lacking, y.Lacking), WorkMs: max(x.WorkMs, y.WorkMs),
 	}
 	both.Lacking = both.Lacking[:min(len(both.Lacking), maxLackingBytes/idspace.Size*idspace.Size)]
 	if len(both.Handled)+len(both.Failed)+len(both.Lacking) > maxRefBytes {
@@ -167,31 +166,44 @@ func (s *Service) Send(ctx context.Context, key pointers.Key, payload []byte) (R
 	ctx, cancel := context.WithTimeout(ctx, MaxSendTime)
 	defer cancel()
 	defer context.AfterFunc(s.group.Context(), cancel)()
-	payload = bytes.Clone(payload) // The payload may be resent after the call returns.
-	m := &wire.ServersMessage{Guid: key.GUID[:], App: key.App, Payload: payload}
-	object := string(m.Guid) + m.App
+	m := &wire.ServersMessage{Guid: key.GUID[:], App: key.App, Payload: bytes.Clone(payload)} // It may be resent after the call.
 	d := &delivery{
-		sender: s.node, unresponsive: &s.unresponsive, afterFailure: s.afterFailure, message: m, began: time.Now(),
-		expires: time.Now().Add(MaxSendTime + s.cfg.RepairTime),
-		servers: make(map[idspace.ID]*recipient), handled: make(map[wire.ServerRef]bool),
+		sender: s.node, object: object(key), unresponsive: s.unresponsive, afterFailure: s.afterFailure, offer: s.offer,
+		keptMessage: &keptMessage{message: m, began: time.Now(), expires: time.Now().Add(MaxSendTime + s.cfg.RepairTime)},
+		servers:     make(map[idspace.ID]*recipient), handled: make(map[wire.ServerRef]bool),
 	}
-	if s.cfg.RepairTime < 2*repairInterval || s.cfg.RepairBytes < len(m.Payload)+deliveryOverhead+recipientOverhead {
-		d.unresponsive = new(unresponsiveSet) // No repair follows, so no server may be skipped.
+	if s.cfg.RepairTime < 2*repairInterval || !s.canKeep(m) {
+		d.unresponsive = unresponsiveSet{newCache[idspace.ID, time.Time](wire.MaxServers)} // No repair follows, so no server may be skipped.
 	}
-	if last, ok := s.last.Get(object); ok {
+	if last, ok := s.last.Get(d.object); ok {
 		d.startWith(last)
 	}
-	d.offer = func(id idspace.ID, wants spans) { s.offer(id, d.object(), wants) }
-	s.begin(d)
-	timeouts := job.Backoff{Min: minRoundTimeout, Max: maxRoundTimeout}
+	deadline, _ := ctx.Deadline()
+	s.begin(d, time.Until(deadline))
+	defer time.AfterFunc(noticeDelay, func() { s.noteLong(d) }).Stop()
+	err := s.deliver(ctx, d)
+	expires := time.Now().Add(s.cfg.RepairTime)
+	var report Report
+	if err == nil {
+		report = d.result()
+		s.last.Add(d.object, d.audience())
+	} else if d.listed = false; !d.arrived {
+		expires = time.Time{} // Only the servers that have got it, if any, pass it on.
+	}
+	s.end(d, expires)
+	return report, err
+}
+
+// deliver runs rounds until d waits for nobody, or ctx is done.
+func (s *Service) deliver(ctx context.Context, d *delivery) error {
+	backoff := job.Backoff{Min: minRoundTimeout, Max: maxRoundTimeout}
 	for {
-		timeout := timeouts.Next()
-		began := time.Now()
-		if err := d.round(ctx, timeout); err != nil {
-			s.abandon(d)
-			return Report{}, overlay.Cause(err)
+		timeout, began := backoff.Next(), time.Now()
+		err := s.round(ctx, d, timeout)
+		if s.progress(d); err != nil {
+			return overlay.Cause(err)
 		}
-		if timeout > minRoundTimeout {
+		if d.rounds++; d.rounds > 1 {
 			d.giveUp(began)
 		}
 		if (d.listed && d.awaited() == 0) || !job.Sleep(ctx, timeout/4) {
@@ -200,44 +212,23 @@ func (s *Service) Send(ctx context.Context, key pointers.Key, payload []byte) (R
 	}
 	switch {
 	case s.group.Context().Err() != nil:
-		s.abandon(d)
-		return Report{}, overlay.ErrLeft
+		return overlay.ErrLeft
 	case !d.listed:
-		s.abandon(d)
-		return Report{}, overlay.ErrUnknown
+		return overlay.ErrUnknown
 	}
-	all := d.result()
-	s.last.Add(object, d.audience())
-	if end := time.Now().Add(s.cfg.RepairTime); end.Before(d.expires) { // Servers rely on the earlier time.
-		d.expires = end
-	}
-	s.end(d, d.needsRepair())
-	s.repairs.add(d)
-	return all, nil
-}
-
-// abandon ends a call that has failed. Some servers may have got the message, and relay it.
-func (s *Service) abandon(d *delivery) {
-	d.listed, d.expires = false, time.Now().Add(min(time.Until(d.expires), s.cfg.RepairTime))
-	s.end(d, d.needsRepair() && len(d.handled) > 0)
-	if len(d.handled) > 0 {
-		s.repairs.add(d)
-	}
+	return nil
 }
 
 // round queries the roots, and sends the message to all servers that have not answered yet.
-func (d *delivery) round(ctx context.Context, timeout time.Duration) error {
-	q := overlay.QueryServers(ctx, d, pointers.Key{GUID: wire.ID(d.message.Guid), App: d.message.App}, timeout)
+func (s *Service) round(ctx context.Context, d *delivery, timeout time.Duration) error {
+	q := overlay.QueryServers(ctx, d, pointers.Key(d.object), timeout)
 	defer q.Stop()
 	began := time.Now()
-	rootRTT := make(chan time.Duration, 1)
-	go func() {
-		<-q.Decided
-		rootRTT <- time.Since(began)
-	}()
-	// Do not wait for the roots before sending to the servers already known.
-	d.sendPending(ctx, timeout)
-	d.rootRTT = <-rootRTT
+	var known sync.WaitGroup // Do not wait for the roots before sending to the servers already known.
+	known.Go(func() { d.sendPending(ctx, timeout) })
+	<-q.Decided
+	d.rootRTT = time.Since(began)
+	known.Wait()
 	for pass := range 2 { // The second pass picks up roots that replied late.
 		if pass > 0 && (d.noServers() || d.afterFailure(time.Now().Add(-unresponsiveTTL))) {
 			// A root that has a doubt, or has replaced a failed one, may lack servers.
@@ -250,6 +241,9 @@ func (d *delivery) round(ctx context.Context, timeout time.Duration) error {
 		d.applyRootReplies(replies)
 		if pass > 0 && d.listed && d.noServers() {
 			return q.MissError(replies, d.Doubt())
+		}
+		if d.awaited() > 0 {
+			s.progress(d)
 		}
 		d.sendPending(ctx, timeout)
 	}

@@ -21,6 +21,14 @@ func between(lo, hi uint64) spans {
 
 func only(seq uint64) spans { return between(seq, seq+1) }
 
+// when returns s if yes is set, and otherwise the empty set.
+func (s spans) when(yes bool) spans {
+	if yes {
+		return s
+	}
+	return nil
+}
+
 func (s spans) has(seq uint64) bool {
 	return slices.ContainsFunc(s, func(r span) bool { return r.lo <= seq && seq < r.hi })
 }
@@ -95,8 +103,8 @@ func (s spans) all() iter.Seq[uint64] {
 	}
 }
 
-// maxRuns is the number of runs in a set that a node sends.
-const maxRuns = 16
+// maxRuns is the number of runs in a set that a node sends. With anyCount, newest limits only that.
+const maxRuns, anyCount = 16, 1 << 62
 
 // pack returns the differences between the consecutive bounds of s.
 func (s spans) pack() (deltas []uint64) {

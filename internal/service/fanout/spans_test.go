@@ -8,6 +8,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/crypto"
 
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -41,7 +42,7 @@ func TestSpansAreSets(t *testing.T) {
 
 func TestSignatureCoversTheMessage(t *testing.T) {
 	key, _, _ := crypto.GenerateEd25519Key(nil)
-	s, o := &Service{cfg: Config{Key: key}}, object{app: "app"}
+	s, o := &Service{cfg: Config{Key: key}}, object{App: "app"}
 	for name, change := range map[string]func(*wire.ServersMessage){
 		"":        func(*wire.ServersMessage) {},
 		"payload": func(m *wire.ServersMessage) { m.Payload[0]++ },
@@ -51,10 +52,10 @@ func TestSignatureCoversTheMessage(t *testing.T) {
 		"header":  func(m *wire.ServersMessage) { m.Header = wire.Pack(&wire.ServersHeader{Seq: 1, KeepMs: 1}) },
 		"network": func(*wire.ServersMessage) { s.cfg.Network += "x" },
 	} {
-		m := &wire.ServersMessage{Id: o.id(1), Guid: slices.Clone(o.guid[:]), App: o.app, Payload: make([]byte, wire.MaxPayload-1024)}
+		m := &wire.ServersMessage{Id: o.id(1), Guid: slices.Clone(o.GUID[:]), App: o.App, Payload: make([]byte, wire.MaxPayload-1024)}
 		s.sign(m, &wire.ServersHeader{Seq: 1})
 		change(m)
-		if _, _, err := s.verify(m); (err == nil) != (name == "") {
+		if _, _, err := s.verify(m, idspace.ID{1}); (err == nil) != (name == "") {
 			t.Errorf("with another %s: %v", name, err)
 		}
 	}

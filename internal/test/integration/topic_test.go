@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
 	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
@@ -25,18 +24,27 @@ type topicLog struct {
 	calls  []topicCall
 	got    map[tapestry.ID][]int
 	missed map[tapestry.ID]int
-	delay  time.Duration // of each handler
+	runs   map[tapestry.ID][]topicRun    // for each element of got
+	delays map[tapestry.ID]time.Duration // of each handler
+}
+
+// A topicRun is one call of a handler.
+type topicRun struct {
+	began time.Time
+	took  time.Duration
 }
 
 type topicCall struct {
 	from            tapestry.ID
 	began, returned time.Time // returned is zero if the sender has crashed first
+	timeout         time.Duration
+	forgotten       bool // the sender has restarted without a record of the call
 }
 
 // newTopic returns a cluster whose first two members only send.
 func newTopic(t *testing.T, network p2ptest.Config, size int, opts ...tapestry.Option) (*nodetest.Cluster, *topicLog) {
 	c := nodetest.NewClusterOn(t, network, opts...)
-	l := &topicLog{got: map[tapestry.ID][]int{}, missed: map[tapestry.ID]int{}}
+	l := &topicLog{got: map[tapestry.ID][]int{}, missed: map[tapestry.ID]int{}, runs: map[tapestry.ID][]topicRun{}, delays: map[tapestry.ID]time.Duration{}}
 	c.BeforeJoin(func(m *nodetest.Member) {
 		m.Handle(app, tapestry.HandlerFunc(func(_ context.Context, in tapestry.Message) ([]byte, error) {
 			number, _ := strconv.Atoi(string(in.Payload))
@@ -46,7 +54,8 @@ func newTopic(t *testing.T, network p2ptest.Config, size int, opts ...tapestry.O
 			}
 			l.got[m.ID()] = append(l.got[m.ID()], number)
 			l.missed[m.ID()] += int(in.Missed)
-			delay := l.delay
+			delay := l.delays[m.ID()]
+			l.runs[m.ID()] = append(l.runs[m.ID()], topicRun{time.Now(), delay})
 			l.mu.Unlock()
 			time.Sleep(delay) // bubble: that of the test
 			return nil, nil
@@ -62,18 +71,34 @@ func newTopic(t *testing.T, network p2ptest.Config, size int, opts ...tapestry.O
 }
 
 // send sends the next message. Its call counts as returned unless crashed is done by then.
-func (l *topicLog) send(crashed context.Context, from *nodetest.Member, timeout time.Duration) {
+func (l *topicLog) send(crashed context.Context, from *nodetest.Member, timeout time.Duration) tapestry.MulticastReport {
 	l.mu.Lock()
 	number := len(l.calls)
-	l.calls = append(l.calls, topicCall{from: from.ID(), began: time.Now()})
+	l.calls = append(l.calls, topicCall{from: from.ID(), began: time.Now(), timeout: timeout})
 	l.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	_, _ = from.RouteToAll(ctx, topic, app, []byte(strconv.Itoa(number))) // Even a call that fails is ordered.
+	report, _ := from.RouteToAll(ctx, topic, app, []byte(strconv.Itoa(number))) // Even a call that fails is ordered.
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if crashed.Err() == nil {
 		l.calls[number].returned = time.Now()
+	}
+	return report
+}
+
+func (l *topicLog) setDelay(m *nodetest.Member, delay time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.delays[m.ID()] = delay
+}
+
+// forget records a restart of a sender. With a datastore, it forgets only calls that were running.
+func (l *topicLog) forget(sender *nodetest.Member, hasDatastore bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i, c := range l.calls {
+		l.calls[i].forgotten = c.forgotten || (c.from == sender.ID() && (!hasDatastore || c.returned.IsZero()))
 	}
 }
 
@@ -83,7 +108,8 @@ func (l *topicLog) of(m *nodetest.Member) (got []int, missed int) {
 	return slices.Clone(l.got[m.ID()]), l.missed[m.ID()]
 }
 
-// Agreement, order and at most once hold in random histories of crashes, partitions and loss.
+// Agreement, order and at most once hold in random histories of crashes, partitions and loss, with
+// slow handlers, short deadlines, late subscribers and senders without a datastore.
 func TestTopicHistories(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 2, 30)), func(t *testing.T, seed uint64) {
@@ -92,12 +118,17 @@ func TestTopicHistories(t *testing.T) {
 			limits := tapestry.Limits{ServersPerGUID: []int{0, 0, 4}[seed%3]} // With 4, messages are multicast.
 			c, l := newTopic(t, p2ptest.Config{Seed: seed, QUIC: true}, 9, tapestry.WithLimits(limits), tapestry.WithRepairBuffer(5*time.Minute, 1<<20))
 			senders, subscribers := slices.Clone(c.Live[:2]), slices.Clone(c.Live[2:])
-			steady := subscribers[0] // It always runs.
+			steady := subscribers[0]      // It always runs.
+			stateless := rng.IntN(3) == 0 // applies to the second sender
+			for _, m := range subscribers {
+				l.setDelay(m, []time.Duration{0, 0, 0, 50 * time.Millisecond, 700 * time.Millisecond, 4 * time.Second}[rng.IntN(6)])
+			}
+			subscribed := map[tapestry.ID]time.Time{}
 			traffic := func() {
 				for range 1 + rng.IntN(3) {
 					var calls sync.WaitGroup
 					for range 1 + rng.IntN(3)/2 {
-						from, timeout := senders[rng.IntN(2)], time.Duration(1+rng.IntN(3))*time.Second
+						from, timeout := senders[rng.IntN(2)], []time.Duration{200 * time.Millisecond, time.Second, 3 * time.Second, 10 * time.Second}[rng.IntN(4)]
 						calls.Go(func() { l.send(t.Context(), from, timeout) })
 					}
 					calls.Wait()
@@ -112,8 +143,12 @@ func TestTopicHistories(t *testing.T) {
 				sleep(time.Duration(1+rng.IntN(30)) * time.Millisecond)
 				crash()
 				c.Net.Crash(from.Index)
-				disk := from.Disk.Snapshot(t)
+				var disk *nodetest.Disk
+				if !stateless || i == 0 {
+					disk = from.Disk.Snapshot(t)
+				}
 				c.Remove(from)
+				l.forget(from, disk != nil)
 				sleep(time.Duration(rng.IntN(5)) * time.Second)
 				senders[i] = c.Restart(from, disk)
 			}
@@ -139,34 +174,75 @@ func TestTopicHistories(t *testing.T) {
 				if c.Net.HealPartitions(); disk != nil {
 					subscribers[i] = c.Restart(away, disk)
 				}
+				if rng.IntN(4) == 0 {
+					late := c.Add()
+					sleep(2 * time.Second) // It refuses the retransmissions of its first second.
+					check(t, late.PublishObject(t.Context(), topic, app))
+					subscribers, subscribed[late.ID()] = append(subscribers, late), time.Now()
+				}
 				traffic()
 				sleep(time.Duration(rng.IntN(15)) * time.Second)
 			}
 			sleep(90 * time.Second)
+			for _, from := range senders { // Only a later message reports a gap.
+				l.send(t.Context(), from, 10*time.Second)
+			}
+			sleep(15 * time.Second)
 			agreed, _ := l.of(steady)
 			for _, m := range subscribers {
-				l.check(t, m, agreed)
+				l.check(t, m, agreed, subscribed[m.ID()])
 			}
 		})
 	})
 }
 
-func (l *topicLog) check(t *testing.T, m *nodetest.Member, agreed []int) {
+// check judges what m has handled. agreed is what another subscriber has.
+func (l *topicLog) check(t *testing.T, m *nodetest.Member, agreed []int, subscribed time.Time) {
 	got, missed := l.of(m)
-	lacking := slices.DeleteFunc(slices.Clone(agreed), func(n int) bool { return slices.Contains(got, n) })
-	if len(lacking) > missed {
-		t.Errorf("%v lacks %v, and was told of %d: %v", m.ID(), lacking, missed, got)
-	} else if missed > 0 {
-		t.Logf("%v was told that it lacks %v", m.ID(), lacking)
+	var lost, mustReport []int
+	for n, call := range l.calls {
+		if slices.Contains(got, n) || call.began.Before(subscribed) {
+			continue
+		}
+		if lost = append(lost, n); slices.Contains(agreed, n) && !call.forgotten {
+			mustReport = append(mustReport, n)
+		}
 	}
+	if missed < len(mustReport) || missed > len(lost) {
+		t.Errorf("%v lacks %v, of which others have %v, and was told of %d: %v", m.ID(), lost, mustReport, missed, got)
+	} else if len(lost) > 0 {
+		t.Logf("%v lacks %v, of which others have %v, and was told of %d", m.ID(), lost, mustReport, missed)
+	}
+	const slack = 10 * time.Millisecond
+	runs := l.runs[m.ID()]
 	for i, first := range got {
-		for _, second := range got[i+1:] {
-			a, b := l.calls[first], l.calls[second]
-			if first == second || (a.from == b.from && !b.returned.IsZero() && b.returned.Before(a.began)) {
-				t.Errorf("%v has handled %d before %d: %v", m.ID(), first, second, got)
+		for j := i + 1; j < len(got); j++ {
+			a, b := l.calls[first], l.calls[got[j]]
+			switch {
+			case first == got[j] || b.precedes(a):
+				t.Errorf("%v has handled %d before %d: %v", m.ID(), first, got[j], got)
+			case a.precedes(b) && runs[j].began.Sub(runs[i].began) < min(runs[i].took, a.timeout)-slack:
+				t.Errorf("%v has not waited for the handler of %d before that of %d", m.ID(), first, got[j])
 			}
 		}
 	}
+}
+
+func (c topicCall) precedes(other topicCall) bool {
+	return c.from == other.from && !c.returned.IsZero() && c.returned.Before(other.began)
+}
+
+// gossipRounds returns the number of rounds that start while f runs.
+func gossipRounds(c *nodetest.Cluster, f func()) (n uint64) {
+	members := slices.Clone(c.Live)
+	for _, m := range members {
+		n -= stack.Of(m.Node).Fanout.Rounds()
+	}
+	f()
+	for _, m := range members {
+		n += stack.Of(m.Node).Fanout.Rounds()
+	}
+	return n
 }
 
 // Once all have a message, the overlay is as quiet as before, also after a repair.
@@ -174,16 +250,7 @@ func TestTopicGossipsOnlyWhileNeeded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, l := newTopic(t, p2ptest.Config{Seed: 1}, 8)
-		rounds := func(d time.Duration) (n uint64) {
-			for _, m := range c.Live {
-				n -= stack.Of(m.Node).Fanout.Rounds()
-			}
-			sleep(d)
-			for _, m := range c.Live {
-				n += stack.Of(m.Node).Fanout.Rounds()
-			}
-			return n
-		}
+		rounds := func(d time.Duration) uint64 { return gossipRounds(c, func() { sleep(d) }) }
 		l.send(t.Context(), c.Live[0], time.Second)
 		l.send(t.Context(), c.Live[1], time.Second)
 		c.Shutdown(c.Live[1])
@@ -191,15 +258,22 @@ func TestTopicGossipsOnlyWhileNeeded(t *testing.T) {
 			t.Errorf("%d rounds although all is well", n)
 		}
 		c.Partition(c.Live[6])
-		for range 3 {
-			l.send(t.Context(), c.Live[0], time.Second)
+		const count = 20
+		feed := func() {
+			for range count {
+				l.send(t.Context(), c.Live[0], time.Second)
+				sleep(time.Second)
+			}
 		}
-		if n := rounds(5 * time.Second); n == 0 || n > 5*5*4 {
-			t.Errorf("%d rounds in 5 s, while a subscriber is away", n)
+		if n := gossipRounds(c, feed); n > 0 {
+			t.Errorf("%d rounds although the sender repairs", n)
+		}
+		if n := rounds(10 * time.Second); n == 0 || n > 5*5*4 {
+			t.Errorf("%d rounds in 10 s, while a subscriber is away and the sender is silent", n)
 		}
 		c.Net.HealPartitions()
 		sleep(25 * time.Second)
-		if got, _ := l.of(c.Live[6]); rounds(10*time.Second) > 0 || len(got) != 5 {
+		if got, _ := l.of(c.Live[6]); rounds(10*time.Second) > 0 || len(got) != 2+count {
 			t.Errorf("the gossip continues, and the subscriber has %v", got)
 		}
 	})
@@ -270,22 +344,4 @@ func TestTopicReportsGapOfForgetfulSender(t *testing.T) {
 func killed(c *nodetest.Cluster, m *nodetest.Member) *nodetest.Member {
 	c.Kill(m)
 	return m
-}
-
-// A handler that is slower than its sender keeps the order, and falls behind only so far.
-func TestTopicWithSlowHandler(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c, l := newTopic(t, p2ptest.Config{Seed: 1}, 3)
-		l.delay = 8 * time.Second
-		const count = 100
-		for range count {
-			l.send(t.Context(), c.Live[0], time.Second)
-		}
-		sleep(5 * fanout.GapTimeout)
-		if got, missed := l.of(c.Live[2]); len(got) != count || !slices.IsSorted(got) || missed > 0 {
-			t.Errorf("it has %v, and was told of %d", got, missed)
-		}
-		sleep(l.delay)
-	})
 }

@@ -1,0 +1,142 @@
+package integration_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+)
+
+// expectAll checks that m has handled all messages in order, and returns its longest delay.
+func (l *topicLog) expectAll(t *testing.T, m *nodetest.Member) (latest time.Duration) {
+	t.Helper()
+	got, missed := l.of(m)
+	if len(got) != len(l.calls) || missed > 0 {
+		t.Errorf("it has %d of %d messages, and was told of %d", len(got), len(l.calls), missed)
+	}
+	l.check(t, m, nil, time.Time{})
+	for i, n := range got {
+		latest = max(latest, l.runs[m.ID()][i].began.Sub(l.calls[n].began))
+	}
+	return latest
+}
+
+// Handlers overlap if their sender does not wait for them, so the subscriber stays current.
+func TestTopicWithSlowHandler(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, l := newTopic(t, p2ptest.Config{Seed: 1}, 3)
+		l.setDelay(c.Live[2], 8*time.Second)
+		for range 30 {
+			l.send(t.Context(), c.Live[0], time.Second)
+		}
+		sleep(10 * time.Second)
+		if latest := l.expectAll(t, c.Live[2]); latest > time.Second {
+			t.Errorf("a message was %v late", latest)
+		}
+	})
+}
+
+// A subscriber catches up after an outage, one handler at a time. It delays no sender that it can
+// outpace, and slows a faster one just enough.
+func TestTopicBacklog(t *testing.T) {
+	t.Parallel()
+	const work, timeout = 200 * time.Millisecond, 5 * time.Second
+	for _, interval := range []time.Duration{2 * work, work / 2} {
+		synctest.Test(t, func(t *testing.T) {
+			c, l := newTopic(t, p2ptest.Config{Seed: 1}, 4)
+			sender, away := c.Live[0], c.Live[3]
+			l.setDelay(away, work)
+			l.send(t.Context(), sender, timeout)
+			c.Partition(away)
+			for range 20 {
+				l.send(t.Context(), sender, time.Second)
+			}
+			c.Net.HealPartitions()
+			var report tapestry.MulticastReport
+			var late time.Duration // beyond the pace that the sender may expect
+			for calls := 0; report.Handled < 2; calls++ {
+				began := time.Now()
+				report = l.send(t.Context(), sender, timeout)
+				sleep(interval - time.Since(began))
+				late = max(late+time.Since(began)-max(interval, work*8/7), 0)
+				if got, _ := l.of(away); len(got) == 1 { // The sender has yet to reach it.
+					late = 0
+				} else if calls > 2000 || late > 4*work {
+					t.Fatalf("call %d is %v late, with %d of %d messages handled", calls, late, len(got), len(l.calls))
+				}
+			}
+			l.expectAll(t, away)
+		})
+	}
+}
+
+// A running handler is not a missing message, also if only one subscriber is slow.
+func TestTopicLongCallsCauseNoGossip(t *testing.T) {
+	t.Parallel()
+	for _, listed := range []int{0, 4} { // With 4, messages are multicast.
+		for _, work := range []time.Duration{2 * time.Second, 20 * time.Second} {
+			synctest.Test(t, func(t *testing.T) {
+				c, l := newTopic(t, p2ptest.Config{Seed: 1}, 8, tapestry.WithLimits(tapestry.Limits{ServersPerGUID: listed}))
+				l.setDelay(c.Live[7], work)
+				l.send(t.Context(), c.Live[0], time.Minute) // The sender learns how long a multicast takes.
+				sleep(time.Second)
+				rounds := gossipRounds(c, func() {
+					for range 2 {
+						l.send(t.Context(), c.Live[0], time.Minute)
+					}
+					sleep(10 * time.Second)
+				})
+				if rounds > 0 {
+					t.Errorf("%d rounds with a handler of %v, and a limit of %d servers", rounds, work, listed)
+				}
+			})
+		}
+	}
+}
+
+// Subscribers repair more topics than they have rounds.
+func TestTopicDigestCoversManyTopics(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const topics = 150
+		c := nodetest.NewCluster(t, tapestry.WithRepairBuffer(20*time.Second, 1<<20))
+		sender, steady, away := c.Add(), c.Add(), c.Add()
+		var got atomic.Int32
+		steady.Handle(app, tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) { return nil, nil }))
+		away.Handle(app, tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) {
+			got.Add(1)
+			return nil, nil
+		}))
+		var all []tapestry.GUID
+		for i := range topics {
+			all = append(all, tapestry.GUIDFromBytes(fmt.Append(nil, i)))
+			check(t, steady.PublishObject(t.Context(), all[i], app))
+			check(t, away.PublishObject(t.Context(), all[i], app))
+		}
+		sleep(nodetest.SettleTime)
+		send := func() {
+			var calls sync.WaitGroup
+			for _, g := range all {
+				calls.Go(func() { _, _ = sender.RouteToAll(within(t, time.Second), g, app, nil) }) // Some roots are cut off.
+			}
+			calls.Wait()
+		}
+		send()
+		c.Partition(away)
+		send()
+		c.Kill(sender)
+		c.Net.HealPartitions()
+		sleep(30 * time.Second)
+		if got.Load() != 2*topics {
+			t.Errorf("%d of %d messages have arrived", got.Load(), 2*topics)
+		}
+	})
+}
