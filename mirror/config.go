@@ -48,6 +48,9 @@ type Config struct {
 	// Origins lists the hosts that the mirror may contact, such as "docker.io" or "*.example.org". If
 	// it is empty, the mirror may contact any registry, and the hub, but serves no plain files.
 	Origins []string
+	// PrivateOrigins lists hosts, in the form of Origins, that get the password of a request by URL
+	// although they do not ask for it with the status 401.
+	PrivateOrigins []string
 	// Hub is the URL of the model hub. A password in it is used like those in CredentialsFile.
 	Hub string
 	// Shared lists read-only directories of other programs whose files are served too. The files are
@@ -130,6 +133,9 @@ func (cfg Config) normalize() (_ Config, hub *url.URL, err error) {
 	}
 	if cfg.Origins, err = hostPatterns(cfg.Origins); err != nil {
 		return cfg, nil, fmt.Errorf("origin %w", err)
+	}
+	if cfg.PrivateOrigins, err = hostPatterns(cfg.PrivateOrigins); err != nil {
+		return cfg, nil, fmt.Errorf("private origin %w", err)
 	}
 	if cfg.OutageTrust, err = hostPatterns(cfg.OutageTrust); err != nil {
 		return cfg, nil, fmt.Errorf("outage trust %w", err)

@@ -76,7 +76,7 @@ func New(cfg Config) (*Mirror, error) {
 			Node: cfg.Node, Host: cfg.Host, App: App, Dir: cfg.Folder, MaxBytes: cfg.MaxBytes, Zone: cfg.Zone,
 			Shared: cfg.Shared, Meter: m.meter.forCache(), Limits: cfg.Limits,
 		},
-		Origin: cfg.origin(), Origins: cfg.Origins, Private: cfg.Private, TTL: cfg.Remember, Failed: m.meter.countFailure,
+		Origin: cfg.origin(), Origins: cfg.Origins, PrivateOrigins: cfg.PrivateOrigins, Private: cfg.Private, TTL: cfg.Remember, Failed: m.meter.countFailure,
 		OutageTrust: cfg.OutageTrust, Stale: m.meter.countStale,
 	}, registry.Parts)
 	if err != nil {
@@ -120,7 +120,9 @@ func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "tapestry mirror: "+err.Error(), status)
 		return
 	}
-	if !m.acceptsHost(r) {
+	// A client with a proxy may also name the mirror itself.
+	proxied := files.IsProxied(r) && (m.gate.ListsURL(r.URL) || !m.acceptsHost(r) || !isRoute(r.URL.Path))
+	if !proxied && !m.acceptsHost(r) {
 		http.Error(w, fmt.Sprintf("tapestry mirror: unknown host name %.300q; its operator can add it with --mirror-hosts", r.Host), http.StatusForbidden)
 		return
 	}
@@ -128,20 +130,24 @@ func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Security-Policy", "sandbox; default-src 'none'")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	switch {
+	case proxied, files.IsURL(r.URL.Path):
+		if !m.cfg.Private && !m.unshared.Swap(true) {
+			logger.Warn("the overlay is open, so this host caches files by URL for itself alone; make the overlay private to share them")
+		}
+		files.URLHandler{Gate: m.gate, Proxy: proxied}.ServeHTTP(w, r)
 	case strings.HasPrefix(r.URL.Path, "/v2/"):
 		registry.Handler{Gate: m.gate}.ServeHTTP(w, r)
 	case strings.HasPrefix(r.URL.Path, hub.Prefix+"/"):
 		m.models.ServeHTTP(w, r)
 	case strings.HasPrefix(r.URL.Path, files.Prefix):
 		files.Handler{Gate: m.gate}.ServeHTTP(w, r)
-	case files.IsURL(r.URL.Path):
-		if !m.cfg.Private && !m.unshared.Swap(true) {
-			logger.Warn("the overlay is open, so this host caches files by URL for itself alone; make the overlay private to share them")
-		}
-		files.URLHandler{Gate: m.gate}.ServeHTTP(w, r)
 	default:
 		http.NotFound(w, r)
 	}
+}
+
+func isRoute(path string) bool {
+	return files.IsURL(path) || slices.ContainsFunc([]string{"/v2/", hub.Prefix + "/", files.Prefix}, func(p string) bool { return strings.HasPrefix(path, p) })
 }
 
 // localSuffixes end the names that cannot be registered in the public DNS.

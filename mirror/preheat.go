@@ -232,7 +232,7 @@ func (j *preheatJob) checkKept(ctx context.Context, plan *preheat.Plan) error {
 }
 
 func (j *preheatJob) plan(ctx context.Context, name preheat.Name) (*preheat.Plan, error) {
-	if name.URL != "" && !j.m.gate.ListsURL(&url.URL{Host: name.Registry}) {
+	if u, err := url.Parse(name.URL); name.URL != "" && (err != nil || !j.m.gate.ListsURL(u)) {
 		return nil, fmt.Errorf("%s is not listed in this node's --mirror-origin", name.Registry)
 	}
 	if name.URL != "" {

@@ -66,16 +66,18 @@ func newURLHistory(t *testing.T, seed uint64) *urlHistory {
 	for i := range 4 {
 		uri := fmt.Sprintf(pick(rng, []string{"/f%d", "/a%%2Fb/%d", "/f?n=%d&x=%%zz;y", "//f/../%d"}), i)
 		f := webFile{
-			size:         pick(rng, []int{0, 1, 3000, 200_000}),
+			size:         pick(rng, []int{0, 1, 3000, 200_000, 300_000}),
 			validator:    pick(rng, []string{"etag", "etag", "etag", "date", "date", "weak", "none"}),
-			cacheControl: pick(rng, []string{"", "", "", "max-age=30", "public, max-age=30", "no-cache", "no-store", "private, max-age=30", "must-revalidate"}),
+			cacheControl: pick(rng, []string{"", "", "", "max-age=30", "public, max-age=30", "no-cache", "no-store", "private, max-age=30", "must-revalidate", "public, must-revalidate, max-age=30"}),
 			vary:         pick(rng, []string{"", "", "", "Accept", "Accept-Encoding", "User-Agent"}),
 			secret:       pick(rng, []string{"", "", "", "", "Authorization", "Cookie", "Private-Token"}), password: "a",
 			head:   pick(rng, []int{0, 0, 0, 0, 0, 0, 0, 403, 405, 500}),
 			cookie: rng.IntN(6) == 0, chunked: rng.IntN(5) == 0, noRanges: rng.IntN(4) == 0,
+			compresses: rng.IntN(5) == 0, age: pick(rng, []int{0, 0, 10, 1644}),
 		}
 		if !strings.Contains(uri, "?") && !strings.Contains(uri, "..") && rng.IntN(4) == 0 {
 			f.redirect = pick(rng, []string{"cdn.example", "10.0.0.1"})
+			f.rotates = f.redirect == "cdn.example" && rng.IntN(2) == 0
 		}
 		t.Logf("%s: %+v", uri, f)
 		h.uris = append(h.uris, uri)
@@ -94,6 +96,8 @@ func (h *urlHistory) request(uri string) urlRequest {
 	}
 	set("Accept", "", "", "text/a")
 	set("Accept-Encoding", "", "gzip")
+	set("Cargo-Protocol", "", "", "version=1")
+	set("Authorization", "", "", "", "another origin's")
 	set(h.origin.files[uri].secret, "", "a", "a", "a", "b")
 	switch h.rng.IntN(12) {
 	case 0:
@@ -104,7 +108,7 @@ func (h *urlHistory) request(uri string) urlRequest {
 	case 2:
 		set("If-None-Match", `"0"`, `"1"`)
 	case 3:
-		set("Cache-Control", "no-cache", "max-age=0", "no-store")
+		set("Cache-Control", "no-cache", "max-age=0", "no-store", "no-cache, no-store")
 	}
 	return q
 }
@@ -172,7 +176,7 @@ func (h *urlHistory) matches(q urlRequest, got *httptest.ResponseRecorder, f web
 				return true
 			}
 		}
-		if f.changes[version].Before(t) {
+		if sameWeakTag := f.validator == "weak" && version%2 == 1; f.changes[version].Before(t) && !sameWeakTag {
 			break
 		}
 	}
@@ -223,13 +227,13 @@ func (h *urlHistory) outage() {
 	f := *h.origin.files[q.uri]
 	status := h.latest[q.key(&f)].status
 	storable := !strings.Contains(f.cacheControl, "no-store") && !strings.Contains(f.cacheControl, "private")
-	personal := f.cookie && f.validator != "etag" && !strings.Contains(f.cacheControl, "public")
+	personal := f.cookie && (f.validator != "etag" || f.compresses) && !strings.Contains(f.cacheControl, "public")
 	if h.private && !strings.Contains(f.cacheControl, "max-age") {
 		q.machine = h.rng.IntN(len(h.machines))
 	}
 	got := h.machines[q.machine].fetch(q.method, q.uri, q.header)
 	switch {
-	case status == http.StatusOK && storable && !personal && f.cacheControl != "must-revalidate" && got.Code != http.StatusOK && !f.gone:
+	case status == http.StatusOK && storable && !personal && !strings.Contains(f.cacheControl, "must-revalidate") && got.Code != http.StatusOK && !f.gone:
 		h.t.Errorf("%v: %d in an outage: %.200s", q, got.Code, got.Body)
 	case status >= 400 && got.Code < 400 && !strings.Contains(f.cacheControl, "max-age"):
 		h.t.Errorf("%v: %d in an outage, after %d", q, got.Code, status)

@@ -30,6 +30,8 @@ type webFile struct {
 	compresses   bool // it claims to, which weakens its entity tag
 	noRanges     bool
 	redirect     string // the host that has the content
+	rotates      bool   // every second redirect leads to another one
+	age          int    // seconds in a cache before it
 
 	gone     bool
 	password string
@@ -75,7 +77,7 @@ func (f *webFile) admits(request http.Header) bool {
 // answer is what the origin responds with. The caller holds o.mu.
 func (o *web) answer(w http.ResponseWriter, r *http.Request) {
 	uri := r.URL.RequestURI()
-	if r.URL.Host != "files.example" {
+	if r.URL.Hostname() != "files.example" {
 		uri, _, _ = strings.Cut(uri, "?sig=")
 	}
 	f := o.files[uri]
@@ -92,7 +94,11 @@ func (o *web) answer(w http.ResponseWriter, r *http.Request) {
 		f.changes = append(f.changes, time.Now())
 		io.Copy(w, r.Body)
 	case f.redirect != "":
-		http.Redirect(w, r, fmt.Sprintf("https://%s%s?sig=%d", f.redirect, uri, len(o.requests)), http.StatusFound)
+		host := f.redirect
+		if f.rotates && len(o.requests)/2%2 == 0 {
+			host = "cdn2.example"
+		}
+		http.Redirect(w, r, fmt.Sprintf("https://%s%s?sig=%d", host, uri, len(o.requests)), http.StatusFound)
 	default:
 		f.send(w, r, uri)
 	}
@@ -113,6 +119,7 @@ func (f *webFile) send(w http.ResponseWriter, r *http.Request, uri string) {
 	h.Set("Content-Type", "application/x-test")
 	h.Set("Cache-Control", f.cacheControl)
 	h.Set("Vary", f.vary)
+	h.Set("Age", strconv.Itoa(f.age))
 	if f.vary == "Accept-Encoding" {
 		h.Set("Content-Encoding", r.Header.Get(f.vary))
 	}
@@ -176,17 +183,6 @@ func (b *webBody) Read(p []byte) (int, error) {
 		}
 	}
 	return n, err
-}
-
-func (o *web) count(method string) (n int) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for _, r := range o.requests {
-		if r.Method == method {
-			n++
-		}
-	}
-	return n
 }
 
 // webCluster returns the machines of a private overlay whose mirrors list files.example.

@@ -1,12 +1,12 @@
 package mirror_test
 
 import (
-	"bytes"
 	"compress/gzip"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -27,6 +27,8 @@ func (o *web) current(uri string) []byte {
 	return o.files[uri].content(uri, len(o.files[uri].changes)-1, nil)
 }
 
+var gzipped = http.Header{"Accept-Encoding": {"gzip"}}
+
 // The origin sends one copy to a crowd, and one for each new version.
 func TestURLIsDownloadedOnce(t *testing.T) {
 	bubble(t, func(t *testing.T) {
@@ -36,18 +38,19 @@ func TestURLIsDownloadedOnce(t *testing.T) {
 		for uri, f := range map[string]webFile{
 			"/etag": {size: 1<<20 + 1, validator: "etag"}, "/date": {size: 100, validator: "date"}, "/chunked": {size: 100_000, validator: "etag", chunked: true},
 			"/fresh": {size: 100_000, cacheControl: "max-age=20"}, "/signed": {size: 100_000, validator: "etag", redirect: "cdn.example"},
+			"/weak": {size: 1 << 20, validator: "etag", compresses: true}, "/large": {size: 1 << 20, validator: "date", cacheControl: "max-age=20"},
 		} {
 			file := origin.add(uri, f)
 			for range 2 {
 				origin.set(func() { origin.sent, origin.requests = 0, nil })
 				var clients sync.WaitGroup
 				for i := range 30 {
-					clients.Go(func() { checkBody(t, uri, all[i%3].fetch("GET", uri, nil), origin.current(uri)) })
+					clients.Go(func() { checkBody(t, uri, all[i%3].fetch("GET", uri, gzipped), origin.current(uri)) })
 				}
 				clients.Wait()
-				checkBody(t, uri+", later", all[3].fetch("GET", uri, nil), origin.current(uri))
-				if origin.sent < f.size || origin.sent > f.size+1000 || origin.count("HEAD") > 14 {
-					t.Errorf("%s: the origin has sent %d bytes of %d, and got %d checks", uri, origin.sent, f.size, origin.count("HEAD"))
+				checkBody(t, uri+", later", all[3].fetch("GET", uri, gzipped), origin.current(uri))
+				if origin.sent < f.size || origin.sent > f.size+1000 || len(origin.requests) > 14*(1+min(len(f.redirect), 1)) {
+					t.Errorf("%s: the origin has sent %d bytes of %d, and got %d requests", uri, origin.sent, f.size, len(origin.requests))
 				}
 				origin.set(func() { file.changes = append(file.changes, time.Now()) })
 				time.Sleep(21 * time.Second) // bubble: that of the test
@@ -230,11 +233,11 @@ func TestURLIsListedAndPinned(t *testing.T) {
 	})
 }
 
-type pythonIndex string
+type gzippedIndex string
 
-func (index pythonIndex) RoundTrip(r *http.Request) (*http.Response, error) {
+func (index gzippedIndex) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
-	w.Header().Set("Content-Type", "text/html")
+	w.Header().Set("Content-Type", "application/vnd.pypi.simple.v1+json")
 	w.Header().Set("Content-Encoding", "gzip")
 	zipper := gzip.NewWriter(w)
 	io.WriteString(zipper, string(index))
@@ -242,22 +245,37 @@ func (index pythonIndex) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func TestPythonIndexLinksToMirror(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		const links = `href="%slisted.example/a#sha256=1" {"url": "%sb"} href="https://other.example/c" href="../d" href="//e/f"`
-		index := fmt.Sprintf(links, "https://", "/")
-		m := webCluster(t, 1, nil, func(cfg *mirror.Config) { cfg.Transport = pythonIndex(index) })[0]
-		header := http.Header{"Accept": {"application/vnd.pypi.simple.v1+json"}, "Accept-Encoding": {"gzip"}}
-		checkBody(t, "anonymous", m.fetch("GET", "/simple/a/", header), fmt.Appendf(nil, links, "/https/", webPrefix+"/"))
-		header.Set("Authorization", "secret")
-		checkBody(t, "with a password", m.fetch("GET", "/simple/a/", header), fmt.Appendf(nil, links, "https://", webPrefix+"/"))
-		if got := m.fetch("GET", "/simple/a/", nil); got.Header().Get("Content-Encoding") != "gzip" || bytes.Contains(got.Body.Bytes(), []byte("/https/")) {
-			t.Errorf("another client gets %q", got.Body)
-		}
-	})
+func TestIndexLinksToMirror(t *testing.T) {
+	const python, corgi = "application/vnd.pypi.simple.v1+json", "application/vnd.npm.install-v1+json; q=1.0, */*"
+	const at = "http://example.com/https/" // the host of a test's request
+	for _, c := range []struct{ uri, accept, agent, index, want string }{
+		{
+			"/simple/a/", python, "pip/25", `href="https://listed.example/a#sha256=1" {"url": "/b"} href="https://other.example/c" href="../d" href="//e/f"`,
+			`href="/https/listed.example/a#sha256=1" {"url": "/https/files.example/b"} href="https://other.example/c" href="../d" href="//e/f"`,
+		},
+		{"/a", corgi, "pnpm/10 npm/? node/22", `{"tarball":"https://listed.example/a.tgz"}`, `{"tarball":"` + at + `listed.example/a.tgz"}`},
+		{"/a", "*/*", "yarn/1.22 npm/?", `{"tarball":"https://other.example/a.tgz"}`, `{"tarball":"https://other.example/a.tgz"}`},
+		{"/config.json", "", "cargo/1.95", `{"dl": "https://listed.example/{crate}"}`, `{"dl": "` + at + `listed.example/{crate}"}`},
+		{"/config.json", "", "cargo 1.70", `{"dl": "https://listed.example"}`, `{"dl": "` + at + `listed.example"}`},
+		{"/index.yaml", "", "Helm/4.2", "- https://listed.example/src\n- https://listed.example/a.tgz\n", "- https://listed.example/src\n- " + at + "listed.example/a.tgz\n"},
+		{"/a", corgi, "npm/11 node/22", `{"tarball":"https://listed.example/a.tgz"}`, ""},
+		{"/config.json", "", "curl/8", `{"dl": "https://listed.example/"}`, ""},
+	} {
+		t.Run(c.agent, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				m := webCluster(t, 1, nil, func(cfg *mirror.Config) { cfg.Transport = gzippedIndex(c.index) })[0]
+				got := m.fetch("GET", c.uri, http.Header{"Accept": {c.accept}, "User-Agent": {c.agent}, "Accept-Encoding": {"gzip"}, "Authorization": {"secret"}})
+				if c.want != "" {
+					checkBody(t, "the index", got, []byte(c.want))
+				} else if got.Header().Get("Content-Encoding") != "gzip" {
+					t.Errorf("it is rewritten: %q", got.Body)
+				}
+			})
+		})
+	}
 }
 
-// An origin that is only slow is taken for down once.
+// A slow origin is not down, so its index is never paired with an older one.
 func TestURLAtSlowOrigin(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		origin := newWeb()
@@ -266,24 +284,128 @@ func TestURLAtSlowOrigin(t *testing.T) {
 			uri := "/" + validator
 			f := origin.add(uri, webFile{size: 100, validator: validator})
 			origin.latency = 0
-			old := m.fetch("GET", uri, nil).Body.Bytes()
-			origin.set(func() { origin.latency, f.changes = 5*time.Second, append(f.changes, time.Now()) })
-			checkBody(t, "at first", m.fetch("GET", uri, nil), old)
-			time.Sleep(3 * time.Second) // bubble: that of the test
-			checkBody(t, "later", m.fetch("GET", uri, nil), origin.current(uri))
+			m.fetch("GET", uri, nil)
+			origin.set(func() { origin.latency, f.changes = 29*time.Second, append(f.changes, time.Now()) })
+			latest := origin.current(uri)
+			checkBody(t, "slow", m.fetch("GET", uri, nil), latest)
+			origin.set(func() { origin.latency, f.changes = 31*time.Second, append(f.changes, time.Now()) })
+			checkBody(t, "after its timeout", m.fetch("GET", uri, nil), latest)
+			origin.set(func() { origin.latency = 0 })
+			m.fetch("GET", uri, nil) // The circuit breaker closes.
 		}
 	})
 }
 
-func TestURLThatIsCompressedOnTheFlyIsShared(t *testing.T) {
+// Each row is fetched on two hosts in turn, twice. The origin sends one copy.
+func TestURLCostsFewRequests(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		origin := newWeb()
-		origin.add("/f", webFile{size: 1000, validator: "etag", compresses: true})
 		all := webCluster(t, 2, origin)
-		for _, m := range append(all, all...) {
-			got := m.fetch("GET", "/f", http.Header{"Accept-Encoding": {"gzip"}})
-			if checkBody(t, "plain", got, origin.current("/f")); got.Header().Get("Content-Encoding") != "" || origin.sent != 1000 {
-				t.Errorf("%v, after %d bytes from the origin", got.Header(), origin.sent)
+		maven := http.Header{"Cache-Control": {"no-cache, no-store"}, "Pragma": {"no-cache"}}
+		for uri, c := range map[string]struct {
+			webFile
+			header   http.Header
+			requests int
+		}{
+			"/fresh":      {webFile{size: 1000, cacheControl: "max-age=600"}, nil, 1},
+			"/large":      {webFile{size: 1 << 20, validator: "etag", cacheControl: "max-age=600"}, nil, 1},
+			"/empty":      {webFile{validator: "etag", cacheControl: "max-age=600"}, nil, 1},
+			"/cookie":     {webFile{size: 1000, cacheControl: "public, max-age=600", cookie: true}, http.Header{"User-Agent": {"x"}}, 1},
+			"/cargo":      {webFile{size: 1000, cacheControl: "max-age=600"}, http.Header{"Cargo-Protocol": {"version=1"}}, 1},
+			"/maven":      {webFile{size: 1000, validator: "etag", cacheControl: "max-age=600"}, maven, 4},
+			"/compressed": {webFile{size: 1000, validator: "etag", compresses: true}, gzipped, 4},
+			"/signed":     {webFile{size: 1000, validator: "etag", redirect: "cdn.example", head: 403}, nil, 8},
+		} {
+			origin.add(uri, c.webFile)
+			origin.set(func() { origin.sent, origin.requests = 0, nil })
+			for _, m := range append(all, all...) {
+				got := m.fetch("GET", uri, c.header)
+				checkBody(t, uri, got, origin.current(uri))
+				if h := got.Header(); h.Get("Set-Cookie") != "" || (h.Get("Content-Encoding") != "") != c.compresses {
+					t.Errorf("%s: %v", uri, h)
+				}
+				time.Sleep(10 * time.Second) // bubble: that of the test
+			}
+			if len(origin.requests) != c.requests || origin.sent < c.size || origin.sent > c.size+500 {
+				t.Errorf("%s: %d requests for %d bytes, want %d for %d", uri, len(origin.requests), origin.sent, c.requests, c.size)
+			}
+		}
+	})
+}
+
+// Clients with different credentials share a public file, once the origin has admitted each.
+func TestPublicURLStaysPublic(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newWeb()
+		f := origin.add("/f", webFile{size: 1000, validator: "etag", cacheControl: "public, max-age=600", secret: "Job-Token", password: "a"})
+		all := webCluster(t, 2, origin)
+		checkBody(t, "first", all[0].fetch("GET", "/f", http.Header{f.secret: {"a"}}), origin.current("/f"))
+		origin.set(func() { f.password = "b" })
+		time.Sleep(10 * time.Second) // bubble: that of the test
+		checkBody(t, "second", all[1].fetch("GET", "/f", http.Header{f.secret: {"b"}}), origin.current("/f"))
+		if origin.sent != f.size {
+			t.Errorf("the origin has sent %d bytes", origin.sent)
+		}
+		origin.add("/open", webFile{size: 1000, validator: "etag", cacheControl: "public"})
+		all[0].fetch("GET", "/open", nil)
+		origin.set(func() { origin.down = true })
+		checkBody(t, "in an outage", all[0].fetch("GET", "/open", http.Header{f.secret: {"c"}}), origin.current("/open"))
+		for _, header := range []http.Header{nil, {f.secret: {"c"}}} {
+			if got := all[0].fetch("GET", "/f", header); got.Code < 400 {
+				t.Errorf("%v gets the file in an outage", header)
+			}
+		}
+	})
+}
+
+func TestURLPasswordNeedsChallenge(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newWeb()
+		origin.add("/public", webFile{size: 10, validator: "etag"})
+		origin.add("/private", webFile{size: 10, validator: "etag", secret: "Authorization", password: "secret"})
+		header := http.Header{"Authorization": {"secret"}}
+		leaked := func() bool {
+			return slices.ContainsFunc(origin.requests, func(r *http.Request) bool { return r.Header.Get("Authorization") != "" })
+		}
+		all := webCluster(t, 3, origin)
+		checkBody(t, "public", all[0].fetch("GET", "/public", header), origin.current("/public"))
+		checkBody(t, "POST", all[0].fetch("POST", "/public", header), []byte("posted"))
+		if got := all[0].fetch("GET", "/hidden", header); got.Code != 404 || !strings.Contains(got.Body.String(), "--mirror-private-origin files.example") || leaked() {
+			t.Errorf("%d, %s; leaked: %t", got.Code, got.Body, leaked())
+		}
+		checkBody(t, "a POST with a challenge", all[1].fetch("POST", "/private", header), []byte("posted"))
+		checkBody(t, "private", all[0].fetch("GET", "/private", header), origin.current("/private"))
+		time.Sleep(10 * time.Second) // bubble: that of the test
+		origin.set(func() { origin.down, origin.requests = true, nil })
+		checkBody(t, "in an outage, at a host that was never asked", all[2].fetch("GET", "/private", header), origin.current("/private"))
+		if leaked() {
+			t.Error("that host has sent the password")
+		}
+		origin.set(func() { origin.down = false })
+		marked := webCluster(t, 1, origin, func(cfg *mirror.Config) { cfg.PrivateOrigins = []string{"files.example"} })[0]
+		if marked.fetch("GET", "/hidden", header); !leaked() {
+			t.Error("a marked origin has not got the password")
+		}
+	})
+}
+
+func TestURLPortsAndProxy(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newWeb()
+		origin.add("/f", webFile{size: 10})
+		m := webCluster(t, 1, origin, func(cfg *mirror.Config) { cfg.Origins = []string{"files.example", "*.example:81", "[::1]", "wild*"} })[0]
+		for request, want := range map[string]int{
+			"GET /https/files.example:443/f": 200, "GET /http/files.example:80/f": 200, "GET /http/files.example:81/f": 200, "GET /http/[::1]/f": 200,
+			"GET /http/files.example:443/f": 403, "POST /https/files.example:8080/f": 403, "GET /http/other.example/f": 403, "GET /http/[::1]:81/f": 403,
+			"GET /http/wild.example/f": 200, "GET /http/wild.example:8080/f": 403,
+			"GET http://files.example/f": 200, "GET http://files.example/v2/": 404, "GET http://other.example/f": 403, "GET http://files.example:8080/f": 403,
+			"GET http://127.0.0.1:5050/http/files.example/f": 200, "GET http://10.0.0.1/f": 403, "CONNECT files.example:443": 403,
+		} {
+			method, uri, _ := strings.Cut(request, " ")
+			got := httptest.NewRecorder()
+			m.ServeHTTP(got, httptest.NewRequest(method, uri, nil))
+			if text := got.Body.String(); got.Code != want || (want == 403 && !strings.Contains(text, "--mirror-origin ") && !strings.Contains(text, "/https/files.example/")) {
+				t.Errorf("%s: %d, %s; want %d", request, got.Code, text, want)
 			}
 		}
 	})

@@ -64,6 +64,7 @@ func mirrorFlags(flags *pflag.FlagSet) {
 	flags.StringArray("mirror-share", nil, "additional directory of files named by their SHA-256 for the mirror to serve, such as containerd's blobs/sha256; repeatable")
 	flags.String("mirror-hub", "", "URL of the model hub (default: https://huggingface.co)")
 	flags.StringArray("mirror-hosts", nil, "additional host name by which clients reach the mirror; repeatable (default: only IP addresses and local names)")
+	flags.StringArray("mirror-private-origin", nil, "package server that needs the clients' passwords, but does not ask for them with the status 401; repeatable")
 	flags.StringArray("mirror-outage-trust", nil, "registry during whose outages any password can read its cached private images; needs a private overlay; repeatable")
 	flags.Bool("mirror-offline", false, "never contact a registry or hub; serve only what the overlay has")
 	flags.Duration("mirror-remember", 0, "how long tags and access to private content stay valid while their origin is down (default: 24h)")

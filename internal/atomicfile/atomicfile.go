@@ -36,6 +36,22 @@ func Rewrite(path string, write func(*os.File) error) error {
 	return fill(f, path, write)
 }
 
+// RewriteUnsynced is like Rewrite, but a power failure may leave the old file, or a part of the
+// new one.
+func RewriteUnsynced(path string, write func(*os.File) error) error {
+	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	if err = errors.Join(write(f), f.Close()); err == nil {
+		err = os.Rename(f.Name(), path)
+	}
+	if err != nil {
+		os.Remove(f.Name())
+	}
+	return err
+}
+
 // fill writes the temporary file f and places it. It removes f if either fails.
 func fill(f *os.File, path string, write func(*os.File) error) error {
 	err := write(f)

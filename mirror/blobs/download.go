@@ -136,8 +136,8 @@ func (l *Download) Finish() error {
 
 // persist adds the complete file to the store as the blob d, and calls stored before it ends.
 func (l *Download) persist(d Digest, stored func()) error {
-	err := l.file.Truncate(l.size) // more was here if it went back
-	if err == nil {
+	err := l.file.Truncate(l.size)        // more was here if it went back
+	if err == nil && l.size >= PartSize { // Users verify a blob after a restart, which is quick for a small one.
 		err = noRoom(l.file.Sync()) // else a power failure could leave other bytes under the digest
 	}
 	if err == nil {

@@ -142,6 +142,8 @@ type Config struct {
 	MirrorHub string `koanf:"mirror_hub"`
 	// MirrorHosts lists additional names that clients may use for the mirror in the Host header.
 	MirrorHosts []string `koanf:"mirror_hosts"`
+	// MirrorPrivateOrigin lists the origins that get a client's password without asking for it.
+	MirrorPrivateOrigin []string `koanf:"mirror_private_origin"`
 	// MirrorOutageTrust lists the origins in whose outages the mirror accepts unknown credentials.
 	MirrorOutageTrust []string `koanf:"mirror_outage_trust"`
 	// MirrorOffline stops the mirror from contacting any origin.
@@ -243,6 +245,7 @@ func defaults(dataHome string) map[string]any {
 		"mirror_share":            []string{},
 		"mirror_hub":              mirror.DefaultHub,
 		"mirror_hosts":            []string{},
+		"mirror_private_origin":   []string{},
 		"mirror_outage_trust":     []string{},
 		"mirror_offline":          false,
 		"mirror_remember":         mirror.DefaultRemember.String(),

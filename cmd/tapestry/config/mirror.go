@@ -44,7 +44,8 @@ func (c Config) validateMirror() error {
 	if c.MirrorRemember < time.Second {
 		errs = append(errs, fmt.Errorf("mirror_remember: %v: want a duration of at least 1s, such as 72h", c.MirrorRemember))
 	}
-	errs = append(errs, validateHostPatterns("mirror_origin", c.MirrorOrigin), validateHostPatterns("mirror_outage_trust", c.MirrorOutageTrust))
+	errs = append(errs, validateHostPatterns("mirror_origin", c.MirrorOrigin), validateHostPatterns("mirror_outage_trust", c.MirrorOutageTrust),
+		validateHostPatterns("mirror_private_origin", c.MirrorPrivateOrigin))
 	for _, host := range c.MirrorHosts {
 		if !hostAndPort.MatchString(strings.TrimPrefix(host, "*.")) || strings.Contains(host, ":") {
 			errs = append(errs, fmt.Errorf("mirror_hosts: %q: want a host name without a scheme or port, such as mirror.example.org", host))

@@ -125,7 +125,7 @@ func controlsAccess(key string) bool {
 		"private", "join", "join_file", "secret_file", "secret_optional", "allow_file", "operator", "revoked_file", "swarm_key_file",
 		"listen", "port_mapping", "socket", "health", "admin", "http", "http_token_file", "http_guests", "ipfs", "ipfs_publish",
 		"mirror", "mirror_origin", "mirror_share", "mirror_hosts", "mirror_outage_trust", "mirror_offline", "mirror_remember",
-		"mirror_credentials", "mirror_registries",
+		"mirror_credentials", "mirror_registries", "mirror_private_origin",
 	}, key)
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/lru"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -42,13 +43,14 @@ type peerClient struct {
 	fromZone, fromElsewhere Counter
 
 	locations lru.Cache[peer.ID, location]
+	stalled   *recent.Map[peer.ID, struct{}] // see briefly
 }
 
 func newPeerClient(cfg Config, group *job.Group) *peerClient {
 	return &peerClient{
 		node: cfg.Node, host: cfg.Host, app: cfg.App, zone: cfg.Zone, limits: cfg.Limits, group: group,
 		fromZone: orNoCounter(cfg.Meter.Zone), fromElsewhere: orNoCounter(cfg.Meter.Elsewhere),
-		locations: newCache[peer.ID, location](maxLocations),
+		locations: newCache[peer.ID, location](maxLocations), stalled: recent.NewMap[peer.ID, struct{}](maxLocations, stallPenalty),
 	}
 }
 

@@ -2,9 +2,9 @@ package cache
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"io"
+	"io/fs"
 	"net/http"
 	"time"
 
@@ -29,15 +29,14 @@ type Version struct {
 	// if Learn is nil.
 	Kind  string
 	Learn func(record []byte)
+	// Begun is called once other clients can follow the download.
+	Begun func()
 	// Done is called with the result of a download, before its last byte is released.
 	Done func(d Digest, size int64)
 }
 
 // ErrKnown reports that Version.Known has become true, so that no download is needed.
 var ErrKnown = errors.New("the digest of the version is known")
-
-// turnTimeout is how long a client waits for a download that it cannot follow.
-const turnTimeout = 5 * time.Second
 
 // ServeVersion responds to a GET request for a version that has a size and an origin. It
 // returns an error only if it has written nothing.
@@ -59,6 +58,7 @@ func (c *Cache) ServeVersion(w http.ResponseWriter, r *http.Request, v Version) 
 	} else if size != v.Size {
 		return ErrSize
 	}
+	v.Begun()
 	rest := &fallbackReader{Reader: body, open: func(at int64) (io.ReadCloser, int64, error) {
 		return c.origins.open(r.Context(), e.blob, span{from: at})
 	}}
@@ -88,56 +88,26 @@ func (c *Cache) FindVersion(ctx context.Context, v Version) error {
 
 // learn asks peers for the digest of a version, and reports whether it is known.
 func (c *peerClient) learn(ctx context.Context, v Version, peers []peer.AddrInfo) bool {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	records := make(chan []byte, len(peers))
-	for _, p := range peers {
-		go func() {
-			record, _ := c.readRecord(ctx, p, v.Name, v.Kind) // Learn ignores an empty one.
-			records <- record
-		}()
-	}
-	for range peers {
-		if v.Learn(<-records); v.Known() {
-			return true
-		}
-	}
-	return v.Known()
+	return c.consult(ctx, peers, v.Name, v.Kind, func(_ peer.AddrInfo, record []byte) bool {
+		v.Learn(record)
+		return v.Known()
+	}) || v.Known()
 }
 
 // A Copier stores a version that the caller receives itself. The caller must call End.
 type Copier struct{ election *election }
 
-// BeginCopy elects the caller to receive a version that others cannot follow, because it has no
-// size or cannot be resumed. If another is receiving it, BeginCopy waits up to turnTimeout, and
-// then fails, with ErrKnown if the other has succeeded.
+// BeginCopy begins to store a version that others cannot follow. It uses only Name and Done.
 func (c *Cache) BeginCopy(ctx context.Context, v Version) (*Copier, error) {
-	ctx, cancel := context.WithTimeout(ctx, turnTimeout)
-	defer cancel()
-	key := sha256.Sum256(v.Name[:]) // Only Done can tell whether the bytes are those of v.Name.
-	for {
-		file, body, err := c.store.BeginUnnamed(ctx, key)
-		if err != nil {
-			return nil, err
-		}
-		if file != nil {
-			body.Close()
-			e := c.newElection(v, file)
-			if err := e.awaitClaim(ctx); err != nil {
-				e.end(err)
-				return nil, err
-			}
-			return &Copier{e}, nil
-		}
-		_ = body.Await(ctx, maxBlob) // Known tells the result.
-		body.Close()
-		if v.Known() {
-			return nil, ErrKnown
-		}
-		if ctx.Err() != nil {
-			return nil, context.Cause(ctx)
-		}
+	file, body, err := c.store.BeginUnnamed(ctx, v.Name)
+	if err != nil {
+		return nil, err
 	}
+	body.Close()
+	if file == nil {
+		return nil, fs.ErrExist
+	}
+	return &Copier{c.newElection(v, file)}, nil
 }
 
 // SetSize announces the size, so that a blob without room is refused at once.
@@ -190,18 +160,6 @@ func (e *election) elect(ctx context.Context) (mine bool, err error) {
 		return false, ErrKnown
 	}
 	return false, nil
-}
-
-// awaitClaim returns nil once this machine is to use the origin.
-func (e *election) awaitClaim(ctx context.Context) error {
-	for {
-		if mine, err := e.elect(ctx); mine || err != nil {
-			return err
-		}
-		if !job.Sleep(ctx, minInterval) {
-			return context.Cause(ctx)
-		}
-	}
 }
 
 // receive fills the file from the holder of the claim, or from the origin if this machine is the

@@ -34,7 +34,7 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case invalid != nil || !isFileURL(from):
 		http.Error(w, fmt.Sprintf("from: %q: want the file's https URL, without a password", r.URL.Query().Get("from")), http.StatusBadRequest)
 		return
-	case !h.Gate.ListsURL(from):
+	case !h.Gate.Lists(from.Host) && !h.Gate.Lists(from.Hostname()):
 		http.Error(w, from.Host+" is not among the mirror's origins; its operator can add it with --mirror-origin", http.StatusForbidden)
 		return
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/internal/gate"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/httpcache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/urlcache"
 )
 
 // IsURL reports whether URLHandler serves a path.
@@ -16,19 +17,31 @@ func IsURL(path string) bool {
 	return strings.HasPrefix(path, "/https/") || strings.HasPrefix(path, "/http/")
 }
 
+// IsProxied reports whether r is a request to a proxy, with an absolute URI.
+func IsProxied(r *http.Request) bool {
+	return r.Method == http.MethodConnect || (r.URL.IsAbs() && !strings.HasPrefix(r.RequestURI, "/") && r.RequestURI != "")
+}
+
 // URLHandler serves /https/HOST/PATH and /http/HOST/PATH for the servers that the operator has
-// listed.
-type URLHandler struct{ Gate *gate.Gate }
+// listed. If Proxy is set, it serves absolute URIs instead.
+type URLHandler struct {
+	Gate  *gate.Gate
+	Proxy bool
+}
 
 // ServeHTTP implements http.Handler.
 func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	target, err := parseTarget(r)
+	if r.Method == http.MethodConnect {
+		http.Error(w, fmt.Sprintf("tapestry mirror: it cannot cache through a tunnel; use it as the proxy for http only, and ask it for /https/%.300s/PATH", strings.TrimSuffix(r.Host, ":443")), http.StatusForbidden)
+		return
+	}
+	target, err := parseTarget(r, h.Proxy)
 	if err != nil {
 		http.Error(w, "tapestry mirror: "+err.Error(), http.StatusBadRequest)
 		return
 	}
 	if !h.Gate.ListsURL(target) {
-		http.Error(w, target.Host+" is not among the mirror's origins; its operator can add it with --mirror-origin", http.StatusForbidden)
+		http.Error(w, fmt.Sprintf("%s is not among the mirror's origins; its operator can add it with --mirror-origin %[1]s", target.Host), http.StatusForbidden)
 		return
 	}
 	r = r.WithContext(r.Context())
@@ -39,14 +52,14 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("Authorization") == "" {
 		r.Header.Del("Authorization")
 	}
-	links := links{h.Gate, target, r.Header.Get("Authorization")+r.Header.Get("Cookie") == ""}
+	links := links{h.Gate, target, h.Proxy}
 	var index *indexWriter
-	if wantsPythonIndex(r, target) {
-		index = newIndexWriter(w, r, links)
+	if f := formatFor(r, target); f != nil && !h.Proxy {
+		index = newIndexWriter(w, r, f, links)
 		defer index.release()
 		w = index
 	}
-	if err := h.Gate.ServeURL(w, r, target, links.adjustHeader); err != nil {
+	if err := h.Gate.URLs.Serve(w, urlcache.Request{Request: r, Target: target, Proxied: h.Proxy, CopyHeader: links.copyHeader}); err != nil {
 		h.Gate.Fail(w, r, target.Host, err, nil)
 	}
 	if index != nil { // not deferred, because an interrupted response panics
@@ -55,9 +68,11 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // parseTarget returns the URL that r names. Its path and query are those of r, byte for byte.
-func parseTarget(r *http.Request) (*url.URL, error) {
+func parseTarget(r *http.Request, proxied bool) (*url.URL, error) {
 	uri := r.RequestURI
-	if !IsURL(uri) {
+	if proxied {
+		uri = "/" + strings.Replace(uri, "://", "/", 1)
+	} else if !IsURL(uri) {
 		uri = r.URL.RequestURI()
 	}
 	uri, query, hasQuery := strings.Cut(uri, "?")
@@ -81,11 +96,9 @@ func parseTarget(r *http.Request) (*url.URL, error) {
 
 // links points the URLs in a response at the mirror.
 type links struct {
-	gate *gate.Gate
-	base *url.URL
-	// anonymous means that the client has sent no credentials. It would send them to every origin
-	// that it reaches through the mirror.
-	anonymous bool
+	gate    *gate.Gate
+	base    *url.URL
+	proxied bool // the client uses the origin's URLs
 }
 
 // atMirror returns what a client is to use in place of a reference in the response.
@@ -95,19 +108,22 @@ func (l links) atMirror(reference string) string {
 		return reference
 	}
 	same := u.Scheme == l.base.Scheme && strings.EqualFold(u.Host, l.base.Host)
-	if !same && (!l.anonymous || !l.gate.ListsURL(u)) {
+	if l.proxied || (!same && !l.gate.ListsURL(u)) {
 		return u.String()
 	}
 	return "/" + strings.Replace(u.String(), "://", "/", 1)
 }
 
-// adjustHeader passes on a redirect, and confines cookies to their origin.
-func (l links) adjustHeader(to, from http.Header) {
+// copyHeader also passes on a redirect, and confines cookies to their origin.
+func (l links) copyHeader(to, from http.Header) {
+	gate.CopyHeader(to, from)
 	if location := from.Get("Location"); location != "" {
 		to.Set("Location", l.atMirror(location))
 	}
 	for _, line := range from.Values("Set-Cookie") {
-		if c, err := http.ParseSetCookie(line); err == nil {
+		if c, err := http.ParseSetCookie(line); l.proxied {
+			to.Add("Set-Cookie", line)
+		} else if err == nil {
 			if c.Domain, c.Secure = "", false; strings.HasPrefix(c.Path, "/") {
 				c.Path = "/" + l.base.Scheme + "/" + l.base.Host + c.Path
 			}

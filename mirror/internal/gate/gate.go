@@ -43,6 +43,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/urlcache"
 )
 
 var logger = logging.Logger("tapestry/mirror")
@@ -54,6 +55,8 @@ type Config struct {
 	Origin origin.Config
 	// Origins lists patterns of the hosts that may be contacted. If it is empty, all may.
 	Origins []string
+	// PrivateOrigins lists those that get the password of a request by URL without asking for it.
+	PrivateOrigins []string
 	// Private means that peers are trusted with private content and believed about origins.
 	Private bool
 	// TTL is how long responses and private grants apply during an outage.
@@ -72,11 +75,12 @@ type Gate struct {
 	Cache  *cache.Cache
 	Origin *origin.Client
 	Ledger *provenance.Ledger
+	URLs   *urlcache.Cache
 
 	cfg       Config
 	responses *responses.Store
 	pinned    *responses.Store // see pinned.go
-	urls      *responses.Store // see urlrecord.go
+	urls      *responses.Store // those of URLs
 	group     *job.Group
 	opened    chan struct{} // closed when Cache is set
 	secret    string        // selects samples
@@ -89,9 +93,7 @@ type Gate struct {
 	paused     *recent.Map[pauseKey, struct{}]   // a classification had no result
 	confirmed  *recent.Map[contentKey, bool]     // whether the scope was public at the time
 	noHead     *recent.Map[string, struct{}]
-	stale      *recent.Map[seriesKey, struct{}]    // a query has just got a stored response
-	slow       *recent.Map[blobs.Digest, struct{}] // URLs whose origin has responded, but after grace
-	passes     *recent.Map[blobs.Digest, struct{}] // URLs that are relayed without a check
+	stale      *recent.Map[seriesKey, struct{}] // a query has just got a stored response
 	announced  *recent.Map[blobs.Digest, struct{}]
 	locations  lru.Cache[blobs.Digest, blobs.Digest] // announced blobs by locationDigest
 	extended   *recent.Map[contentKey, Consent]      // the consent that a part inherits
@@ -108,8 +110,7 @@ type Gate struct {
 
 	mu          sync.Mutex
 	queries     map[queryKey]*call[Result] // in flight
-	checks      map[checkKey]*checkTurn
-	classifying map[string]chan struct{} // by scope: closed when its last classification has ended
+	classifying map[string]chan struct{}   // by scope: closed when its last classification has ended
 	confirming  map[contentKey]bool
 }
 
@@ -136,9 +137,6 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 		confirmed:   recent.NewMap[contentKey, bool](maxEntries, classifyPause),
 		noHead:      recent.NewMap[string, struct{}](maxEntries, hintTTL),
 		stale:       recent.NewMap[seriesKey, struct{}](maxEntries, grace),
-		slow:        recent.NewMap[blobs.Digest, struct{}](maxEntries, cfg.TTL),
-		passes:      recent.NewMap[blobs.Digest, struct{}](maxEntries, passTTL),
-		checks:      map[checkKey]*checkTurn{},
 		announced:   recent.NewMap[blobs.Digest, struct{}](maxDigests, time.Hour),
 		extended:    recent.NewMap[contentKey, Consent](maxDigests, partTTL),
 		named:       recent.NewMap[contentKey, time.Time](maxEntries, partTTL),
@@ -180,6 +178,10 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 	if g.Cache, err = cache.Open(cfg.Cache); err != nil {
 		return nil, err
 	}
+	g.URLs = urlcache.New(g.group.Context(), urlcache.Config{
+		Blobs: g.Cache, Origin: g.Origin, Records: g.urls, Pinned: g.pinned, Gate: urlGate{g},
+		Private: cfg.Private, Offline: cfg.Origin.Offline, TTL: cfg.TTL, OriginBytes: cfg.Cache.Meter.Origin,
+	})
 	close(g.opened)
 	g.group.Go(g.retryRefusals)
 	if !migrated {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/urlcache"
 )
 
 // The kinds of records that peers request.
@@ -15,7 +16,6 @@ const (
 	responseKind   = "answer"
 	provenanceKind = "provenance"
 	locationKind   = "location"
-	urlKind        = "url"
 )
 
 const (
@@ -24,16 +24,6 @@ const (
 	// recheckTimeout bounds the search for something newer than what this machine has.
 	recheckTimeout = 300 * time.Millisecond
 )
-
-// peerResponse is a response as peers exchange it. Their clocks need not agree.
-type peerResponse struct {
-	responses.Response
-	Age time.Duration `json:"age"`
-	// Clock is the time of the response on the peer's clock.
-	Clock time.Time `json:"time"`
-	// Provenance is false in the responses of a release that kept none.
-	Provenance bool `json:"provenance"`
-}
 
 // shares reports whether peers may know of a response.
 func (g *Gate) shares(n responses.Name) bool { return g.cfg.Private || !n.Private }
@@ -102,13 +92,13 @@ func (g *Gate) record(kind string, d blobs.Digest) (data []byte, ok bool) {
 			g.withdraw(d)
 			return nil, false
 		}
-		data, err = json.Marshal(peerResponse{r, max(time.Since(r.Time), 0), r.Time, true})
-	case kind == urlKind:
-		r, ok := g.urlRecord(d)
+		data, err = r.Share()
+	case kind == urlcache.RecordKind, kind == urlcache.AwaitedKind:
+		r, ok := g.URLs.Record(kind, d)
 		if !ok {
 			return nil, false
 		}
-		data, err = json.Marshal(r)
+		data, err = r.Share()
 	case kind == provenanceKind:
 		r := g.Ledger.Get(d)
 		if g.stored(d) {
@@ -146,27 +136,9 @@ func (g *Gate) latest(ctx context.Context, n responses.Name, timeout time.Durati
 	defer cancel()
 	asked := time.Now()
 	for _, data := range g.Cache.AskPeers(ctx, n.Digest, responseKind) {
-		var r peerResponse
-		if json.Unmarshal(data, &r) != nil || r.Age < 0 || r.Status < 200 || r.Status > 599 {
-			continue
-		}
-		r.Time = r.localTime(asked)
-		if g.responses.Valid(r.Response) && (!found || r.Time.After(best.Time)) {
+		if r, ok := responses.ParseShared(data, asked); ok && g.responses.Valid(r.Response) && (!found || r.Time.After(best.Time)) {
 			best, found = Result{Response: r.Response, legacy: !r.Provenance}, true
 		}
 	}
 	return best, found
-}
-
-// localTime returns the time of r on this machine's clock, for a peer that was asked at the given
-// time. Unless the clocks agree, it errs towards less access.
-func (r peerResponse) localTime(asked time.Time) time.Time {
-	earliest, latest := asked.Add(-r.Age), time.Now().Add(-r.Age)
-	switch {
-	case !r.Clock.Before(earliest) && !r.Clock.After(latest):
-		return r.Clock
-	case r.Status == http.StatusForbidden:
-		return latest
-	}
-	return earliest
 }

@@ -63,13 +63,10 @@ func EndToEnd(h http.Header) http.Header {
 	return kept
 }
 
-// NoStore reports whether a request forbids storing its response.
-func NoStore(request http.Header) bool { return hasDirective(request, "no-store") }
-
 // Storable reports whether a shared cache may store a response. One that sets a cookie is taken for
 // personal, unless it says otherwise or has a validator.
 func Storable(response http.Header) bool {
-	personal := response.Get("Set-Cookie") != "" && !hasDirective(response, "public") && Validator(response) == ""
+	personal := response.Get("Set-Cookie") != "" && !MarkedPublic(response) && Validator(response) == ""
 	endless := strings.HasPrefix(response.Get("Content-Type"), "text/event-stream")
 	return !personal && !endless && !hasDirective(response, "no-store", "private") && !slices.Contains(list(response, "Vary"), "*")
 }
@@ -78,6 +75,9 @@ func Storable(response http.Header) bool {
 func Public(response http.Header) bool {
 	return hasDirective(response, "public", "s-maxage", "must-revalidate")
 }
+
+// MarkedPublic reports whether a response has the directive public itself.
+func MarkedPublic(response http.Header) bool { return hasDirective(response, "public") }
 
 // MustRevalidate reports whether a stale response is forbidden even during an outage.
 func MustRevalidate(response http.Header) bool {
@@ -109,13 +109,14 @@ func Freshness(response http.Header) (age, lifetime time.Duration) {
 	return age, lifetime
 }
 
-// Satisfies reports whether a request accepts a stored response without validation.
+// Satisfies reports whether a request accepts a stored response without validation. A client
+// cannot switch a shared cache off, so no-store only demands a validation.
 func Satisfies(request http.Header, age, lifetime time.Duration) bool {
 	if limit, ok := directive(request, "max-age"); ok && age >= seconds(limit) {
 		return false
 	}
 	margin, _ := directive(request, "min-fresh")
-	refused := hasDirective(request, "no-cache") || slices.Contains(list(request, "Pragma"), "no-cache")
+	refused := hasDirective(request, "no-cache", "no-store") || slices.Contains(list(request, "Pragma"), "no-cache")
 	return !refused && age+seconds(margin) < lifetime
 }
 
@@ -136,6 +137,57 @@ func Validator(response http.Header) string {
 		return response.Get("Last-Modified")
 	}
 	return tag
+}
+
+// WeakTag returns the weak entity tag of a response, unless Validator would distrust it.
+func WeakTag(response http.Header) string {
+	tag, weak := strings.CutPrefix(response.Get("Etag"), "W/")
+	if weak && Validator(http.Header{"Etag": {tag}, "Last-Modified": response["Last-Modified"], "Date": response["Date"]}) == tag {
+		return "W/" + tag
+	}
+	return ""
+}
+
+var conditions = []string{"If-Modified-Since", "If-None-Match"}
+
+// CopyConditions makes a request as conditional as another.
+func CopyConditions(to, from http.Header) {
+	for _, name := range conditions {
+		to[name] = from[name]
+	}
+}
+
+// SetCondition makes a request conditional on a validator of the stored response alone.
+func SetCondition(request http.Header, validator string, stored http.Header) {
+	if CopyConditions(request, nil); validator == stored.Get("Etag") {
+		request.Set("If-None-Match", validator)
+	} else {
+		request.Set("If-Modified-Since", validator)
+	}
+}
+
+// Confirms reports whether a 304 is about the stored response. Some servers also send one for a
+// file that is older than that.
+func Confirms(notModified, stored http.Header) bool {
+	name := "Etag"
+	if stored.Get(name) == "" {
+		name = "Last-Modified"
+	}
+	value := strings.TrimPrefix(notModified.Get(name), "W/")
+	return value == "" || value == strings.TrimPrefix(stored.Get(name), "W/")
+}
+
+// Update returns the headers of a stored response after a validation.
+func Update(stored, validation http.Header) http.Header {
+	updated := stored.Clone()
+	updated.Del("Age")
+	updated.Del("Date")
+	for name, values := range validation {
+		if !strings.HasPrefix(name, "Content-") && name != "Etag" && name != "Last-Modified" {
+			updated[name] = values
+		}
+	}
+	return updated
 }
 
 // Variant returns a hash of the request headers that select a response, or "" if none does. Every

@@ -122,6 +122,10 @@ type Request struct {
 	// Portable accepts.
 	Listed   func(*url.URL) bool
 	Portable func(header string) bool
+	// Prepare, if not nil, may change the headers of the request, and of each redirected one.
+	Prepare func(*http.Request)
+	// Begun, if not nil, is the first response of a Download.
+	Begun *http.Response
 	// Verify, if not nil, checks each response of a Download.
 	Verify func(*http.Response) error
 }

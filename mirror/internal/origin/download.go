@@ -86,7 +86,10 @@ func (d *Download) connect(first bool) error {
 		q.Header.Set("Range", spec)
 	}
 	ctx, cancel := context.WithCancel(d.ctx)
-	resp, err := d.client.Do(ctx, q)
+	resp, err := q.Begun, error(nil)
+	if resp == nil || !first {
+		resp, err = d.client.Do(ctx, q)
+	}
 	if err != nil {
 		cancel()
 		return err

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"path"
@@ -20,6 +21,15 @@ type Error struct {
 // Error returns the status and body of the response.
 func (e *Error) Error() string {
 	return fmt.Sprintf("the origin responded with %d: %s", e.Status, e.Text)
+}
+
+// Response returns e as a response.
+func (e *Error) Response() *http.Response {
+	header := e.Header.Clone()
+	if len(e.Text) == maxErrorBody {
+		header.Del("Content-Length")
+	}
+	return &http.Response{StatusCode: e.Status, Header: header, Body: io.NopCloser(bytes.NewReader(e.Text)), ContentLength: int64(len(e.Text))}
 }
 
 // maxErrorBody is the number of bytes kept of an unsuccessful response.

@@ -283,6 +283,9 @@ func (x *exchange) roundTrip(r *http.Request) (*http.Response, error) {
 	timer, start := time.AfterFunc(timeout, func() { cancel(errTimeout) }), time.Now()
 	sent := r.Clone(ctx)
 	sent.Header.Set("User-Agent", x.request.userAgent())
+	if x.request.Prepare != nil {
+		x.request.Prepare(sent)
+	}
 	resp, err := transport.RoundTrip(sent)
 	if !timer.Stop() {
 		if err == nil {

@@ -35,6 +35,8 @@ type Response struct {
 	Time time.Time `json:"-"`
 	// URL is where the response came from, after redirects. It is not stored.
 	URL string `json:"-"`
+	// Volatile means that Put need not wait for the disk. A power failure may then undo it.
+	Volatile bool `json:"-"`
 }
 
 // Refusal returns the response that stands for a refusal at time t. It does not expire, because the
@@ -182,7 +184,11 @@ func (s *Store) Put(n Name, r Response) (evicted []Name, err error) {
 		s.evicting.RLock()
 	}
 	s.bytes.Add(size - spaceOf(path))
-	writeErr := atomicfile.Rewrite(path, func(f *os.File) error {
+	rewrite := atomicfile.Rewrite
+	if r.Volatile {
+		rewrite = atomicfile.RewriteUnsynced
+	}
+	writeErr := rewrite(path, func(f *os.File) error {
 		_, err := f.Write(data)
 		return errors.Join(err, os.Chtimes(f.Name(), r.Time, r.Time))
 	})

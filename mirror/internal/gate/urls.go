@@ -1,0 +1,79 @@
+package gate
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/url"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
+)
+
+// urlGate implements urlcache.Gate.
+type urlGate struct{ *Gate }
+
+// ListsURL reports whether the operator has listed the host of u. An entry without a port means
+// the usual one of the scheme.
+func (g *Gate) ListsURL(u *url.URL) bool { return matchesURL(g.cfg.Origins, u) }
+
+func matchesURL(patterns []string, u *url.URL) bool {
+	usual := map[string]string{"http": "80", "https": "443"}[u.Scheme]
+	host := net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), usual))
+	for _, pattern := range patterns {
+		if _, _, err := net.SplitHostPort(pattern); err != nil {
+			pattern += ":" + usual
+		}
+		if matchesHost([]string{pattern}, host) {
+			return true
+		}
+	}
+	return false
+}
+
+func (g urlGate) GetsPasswords(u *url.URL) bool { return matchesURL(g.cfg.PrivateOrigins, u) }
+
+func (g urlGate) Identify(ctx context.Context, host, authorization string) (provenance.Principal, error) {
+	a := Access{Host: host, Client: origin.Credential{Authorization: authorization}}
+	if err := g.identify(ctx, a); err != nil {
+		return nobody, err
+	}
+	return g.principal(a, a.Client), nil
+}
+
+// Grant makes no blob public in an open overlay, because strangers have no use for it, and the
+// origin may be in a private network.
+func (g urlGate) Grant(d blobs.Digest, grant provenance.Grant) {
+	if !g.cfg.Private {
+		grant.Principal = nobody
+	}
+	g.merge(d, provenance.Record{Grants: []provenance.Grant{grant}})
+}
+
+func (g urlGate) Revoke(scope string, p provenance.Principal, t time.Time) {
+	g.suspend(subject{scope, p}, t)
+}
+
+func (g urlGate) NoteUse(ctx context.Context, name responses.Name) {
+	if t, ok := ctx.Value(trailKey{}).(*Trail); ok {
+		t.add(name)
+	}
+}
+
+func (g urlGate) NoteStale(host, url string, from time.Time) {
+	g.reportStale(Query{Access: Access{Host: host}, Key: responses.Key{URL: url}}, Result{Response: responses.Response{Time: from}}, cache.ErrUnavailable)
+}
+
+// sharedURLs lists the records to announce at the start.
+func (g *Gate) sharedURLs() (all []blobs.Digest) {
+	if g.cfg.Private {
+		for n := range g.urls.Names() {
+			all = append(all, n.Digest)
+		}
+	}
+	return all
+}

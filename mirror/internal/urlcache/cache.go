@@ -1,0 +1,120 @@
+// Package urlcache is the mirror's shared HTTP cache for files that clients name by URL (ADR 99).
+//
+// One function decides each step of a request (decide.go). The request first looks for a fresh
+// response here and at peers (records.go). Otherwise one client of one host asks the origin with a
+// conditional GET (check.go), and the others use its result (serve.go). What cannot be cached
+// passes through (relay.go).
+package urlcache
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"sync"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
+)
+
+// Config configures a Cache.
+type Config struct {
+	Blobs           *cache.Cache
+	Origin          *origin.Client
+	Records, Pinned *responses.Store
+	Gate            Gate
+	// Private means that peers are believed, and Offline that no stored response is too old.
+	Private, Offline bool
+	TTL              time.Duration // of a response in an outage
+	OriginBytes      cache.Counter
+}
+
+// Gate has the rules and records that requests by URL share with those by digest.
+type Gate interface {
+	ListsURL(*url.URL) bool
+	// GetsPasswords reports whether an origin gets a client's password without asking for it.
+	GetsPasswords(*url.URL) bool
+	Identify(ctx context.Context, host, authorization string) (provenance.Principal, error)
+	Grant(blobs.Digest, provenance.Grant)
+	Revoke(scope string, p provenance.Principal, t time.Time)
+	// NoteUse is called for the records that a pin of the request needs.
+	NoteUse(context.Context, responses.Name)
+	NoteStale(host, url string, from time.Time)
+}
+
+// A Cache is safe for concurrent use.
+type Cache struct {
+	Config
+	ctx context.Context // ends the requests to origins that outlast their clients
+	log origin.LimitedLog
+
+	// These are by the name of a resource.
+	turns    sync.Map                                  // a channel that is closed when the turn ends
+	headers  *recent.Map[blobs.Digest, representation] // the latest response, if its body is not stored
+	unshared *recent.Map[blobs.Digest, struct{}]       // the latest response was of no use to others
+
+	challenged *recent.Map[challenge, struct{}]
+	cookies    *recent.Map[cookie, struct{}] // those that an origin sets on public files
+}
+
+const maxEntries = 10_000 // of each map
+
+// New returns a cache that works until ctx is done.
+func New(ctx context.Context, cfg Config) *Cache {
+	return &Cache{
+		Config: cfg, ctx: ctx, log: origin.NewLimitedLog(),
+		headers:    recent.NewMap[blobs.Digest, representation](maxEntries, time.Hour),
+		unshared:   recent.NewMap[blobs.Digest, struct{}](maxEntries, time.Minute),
+		challenged: recent.NewMap[challenge, struct{}](maxEntries, 24*time.Hour),
+		cookies:    recent.NewMap[cookie, struct{}](maxEntries, 24*time.Hour),
+	}
+}
+
+// A Request is a client's request, whose headers are meant for the origin.
+type Request struct {
+	*http.Request
+	Target *url.URL
+	// Proxied means that the client has addressed the origin itself, and so has chosen its password.
+	Proxied bool
+	// CopyHeader copies the origin's headers to those for the client.
+	CopyHeader func(to, from http.Header)
+}
+
+// run responds to the request. It returns an error only if it has written nothing.
+func (u *request) run() error {
+	defer u.endTurn()
+	u.recall()
+	for u.Context().Err() == nil {
+		var err error
+		latest := u.latest()
+		switch next := decide(u.situation(latest)); next {
+		case passThrough:
+			return u.relay()
+		case serveFresh, serveChecked:
+			if u.lost = u.serveKnown(latest, next) != nil; !u.lost {
+				return nil
+			}
+		case awaitTurn:
+			u.awaitTurn()
+		case askPeers:
+			u.askPeers()
+		case awaitElected:
+			u.awaitElected()
+		case check:
+			if err = u.check(); !origin.Unavailable(err) || err == errChallenged {
+				return err
+			}
+			u.failure = err
+		case serveStale:
+			if u.endTurn(); u.serveStale() {
+				return nil
+			}
+			return u.failure
+		}
+	}
+	return nil
+}

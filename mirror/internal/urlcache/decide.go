@@ -1,0 +1,67 @@
+package urlcache
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror/internal/httpcache"
+)
+
+// An action is the next step of a request.
+type action int
+
+const (
+	passThrough  action = iota // the client's request goes to the origin
+	serveFresh                 // the origin's headers allow a stored response, from here or a peer
+	serveChecked               // the origin has confirmed it since the client has arrived
+	awaitTurn                  // one client of this host goes on at a time
+	askPeers                   // they may have a fresh response, or a better validator
+	awaitElected               // one host asks the origin first
+	check                      // a GET, with the best validator
+	serveStale                 // the origin has failed
+)
+
+// A situation is what a request knows.
+type situation struct {
+	method       string
+	header       http.Header
+	opaque       bool // the request has a body, or a URL that cannot be a name
+	arrived, now time.Time
+
+	// latest is the latest response that is known here. It is of no use if its body is lost.
+	latest representation
+	lost   bool
+
+	private  bool // peers are believed
+	unshared bool // the resource has just been of no use to others
+
+	hadTurn, askedPeers, awaitedElected, failed bool
+}
+
+// decide returns the next step of a request.
+func decide(s situation) action {
+	usable := s.latest.hasBody() && !s.lost && !s.latest.borrowed && !s.latest.time.After(s.now)
+	shared := s.method == http.MethodGet && isWhole(s.header) && !s.unshared && !s.lost
+	switch {
+	case s.opaque || (s.method != http.MethodGet && s.method != http.MethodHead):
+		return passThrough
+	case s.failed:
+		return serveStale
+	case usable && httpcache.Satisfies(s.header, s.latest.ageAt(s.now), s.latest.Lifetime):
+		return serveFresh
+	case usable && s.latest.time.After(s.arrived): // An earlier check may name a replaced version.
+		return serveChecked
+	case shared && !s.hadTurn:
+		return awaitTurn
+	case s.private && !s.askedPeers && !s.unshared:
+		return askPeers
+	case s.private && !s.awaitedElected && shared:
+		return awaitElected
+	}
+	return check
+}
+
+// isWhole reports whether a request is for all bytes. One for a few starts no download.
+func isWhole(request http.Header) bool {
+	return request.Get("Range") == "" || request.Get("Range") == "bytes=0-"
+}

@@ -1,0 +1,201 @@
+package urlcache
+
+import (
+	"cmp"
+	"encoding/json"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/httpcache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
+)
+
+// A record is a stored representation. These are the kinds of its name.
+const (
+	// resourceRecord is the latest response to one principal. One that it replaces stays under its
+	// variant or target, if these differ.
+	resourceRecord = "URL"
+	// publicRecord is the latest public response to any credentials.
+	publicRecord = "PUBLIC"
+	// versionRecord has the digest of a large file, by its identity.
+	versionRecord = "VERSION"
+)
+
+// Peers ask for a record with one of these kinds. The second awaits a turn in progress.
+const (
+	RecordKind  = "url"
+	AwaitedKind = "url-awaited"
+)
+
+// awaitTimeout is how long a peer's request waits for a turn. The peer gives up after 3 s.
+const awaitTimeout = turnTimeout / 2
+
+func (u *request) nameOf(kind string, p provenance.Principal, rest string) blobs.Digest {
+	return responses.Key{Method: kind, URL: u.Target.String(), Body: rest}.For(string(p)).Digest
+}
+
+func (u *request) versionName(e representation) blobs.Digest {
+	if httpcache.Public(e.Header) {
+		return u.nameOf(versionRecord, u.anonymous, e.identity())
+	}
+	return u.nameOf(versionRecord, u.principal, e.identity())
+}
+
+func (u *request) replacedName(variant, target string) blobs.Digest {
+	return u.nameOf(resourceRecord, u.principal, cmp.Or(variant+target, "plain"))
+}
+
+func load(from *responses.Store, name blobs.Digest) (representation, bool) {
+	r, _ := from.Get(responses.Name{Digest: name})
+	return decode(r)
+}
+
+func encode(e representation) responses.Response {
+	body, err := json.Marshal(e)
+	if err != nil {
+		panic(err) // It has only strings and numbers.
+	}
+	// A crash may lose a success, but must not bring back what a refusal has replaced.
+	return responses.Response{Status: http.StatusOK, Body: body, Time: e.time, Volatile: e.Status == http.StatusOK}
+}
+
+// store persists a record, and offers it to the peers in a private overlay.
+func (c *Cache) store(name blobs.Digest, e representation) {
+	old, existed := load(c.Records, name)
+	terms := []string{"Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Type", "Etag", "Expires", "Last-Modified", "Location", "Vary"}
+	if existed && old.Digest == e.Digest && old.Status == e.Status && httpcache.Hash(old.Header, terms) == httpcache.Hash(e.Header, terms) {
+		e.Header = old.Header // An unchanged record costs no write.
+	}
+	evicted, err := c.Records.Put(responses.Name{Digest: name}, encode(e))
+	if err != nil {
+		c.log.Warnw("cannot store a response for a URL", "error", err)
+		c.Records.Remove(responses.Name{Digest: name}) // the previous one may no longer be true
+	}
+	if !c.Private {
+		return
+	}
+	for _, n := range evicted {
+		c.Blobs.Withdraw(n.Digest)
+	}
+	if !existed && err == nil {
+		c.Blobs.Announce(name)
+	}
+}
+
+// remember stores e as the latest response to the client.
+func (u *request) remember(e representation) {
+	c := u.cache
+	if old, _ := load(c.Records, u.name); old.Status == http.StatusOK && e.Status == http.StatusOK && old.Variant+old.Target != e.Variant+e.Target {
+		c.store(u.replacedName(old.Variant, old.Target), old)
+	}
+	c.store(u.name, e)
+	if latest, ok := c.headers.Get(u.name); ok && !latest.time.After(e.time) {
+		c.headers.Remove(u.name)
+	}
+	if d, err := blobs.ParseDigest(e.Digest); err == nil {
+		c.Gate.Grant(d, provenance.Grant{Origin: u.scope(), Scope: u.scope(), Principal: u.principal, Time: e.time})
+		if u.hasCredentials && httpcache.Public(e.Header) {
+			c.store(u.nameOf(publicRecord, u.anonymous, ""), e)
+		}
+	}
+	if e.Status == 0 || e.Status >= http.StatusBadRequest {
+		c.Pinned.Remove(responses.Name{Digest: u.name})
+	}
+}
+
+// expire ends the freshness of a resource, also in the records of peers.
+func (c *Cache) expire(name blobs.Digest) {
+	c.headers.Put(name, representation{time: time.Now(), volatile: true})
+	if e, ok := load(c.Records, name); ok && e.Lifetime > 0 {
+		e.Age, e.Lifetime = 0, 0
+		c.store(name, e)
+	}
+}
+
+// Record returns a record for a peer.
+func (c *Cache) Record(kind string, name blobs.Digest) (responses.Response, bool) {
+	if turn, ok := c.turns.Load(name); ok && kind == AwaitedKind {
+		select {
+		case <-turn.(chan struct{}):
+		case <-time.After(awaitTimeout):
+		}
+	}
+	if e, _ := c.headers.Get(name); e.hasBody() && kind == AwaitedKind {
+		return encode(e), true
+	}
+	return c.Records.Get(responses.Name{Digest: name})
+}
+
+// add adds a response to the known ones, which are sorted from the latest on.
+func (u *request) add(e representation, ok bool) {
+	if ok && (!e.borrowed || (e.Status == http.StatusOK && httpcache.Public(e.Header))) {
+		u.known = append(u.known, e)
+		slices.SortStableFunc(u.known, func(a, b representation) int { return b.time.Compare(a.time) })
+	}
+}
+
+// latest returns the latest known response that applies to the request. A borrowed one only stands
+// in for none.
+func (u *request) latest() (latest representation) {
+	for _, e := range u.known {
+		if applies := e.Status != http.StatusOK || u.selects(e); applies && !e.borrowed {
+			return e
+		} else if applies && !latest.borrowed {
+			latest = e
+		}
+	}
+	return latest
+}
+
+// borrowable returns the names of the public responses that a client with credentials may check.
+func (u *request) borrowable() []blobs.Digest {
+	if !u.hasCredentials || u.latest().hasBody() {
+		return nil
+	}
+	return []blobs.Digest{u.nameOf(publicRecord, u.anonymous, ""), u.nameOf(resourceRecord, u.anonymous, "")}
+}
+
+// recall replaces the known responses by those of this host.
+func (u *request) recall() {
+	u.known = nil
+	stored, ok := load(u.cache.Records, u.name)
+	u.add(stored, ok)
+	u.add(u.cache.headers.Get(u.name))
+	if stored.Status == http.StatusOK && !u.selects(stored) {
+		for _, coding := range []string{"some", ""} {
+			variant := httpcache.Variant(u.whole, http.Header{"Vary": stored.Header["Vary"], "Content-Encoding": {coding}})
+			u.add(load(u.cache.Records, u.replacedName(variant, stored.Target)))
+		}
+	}
+	for _, name := range u.borrowable() {
+		e, ok := load(u.cache.Records, name)
+		e.borrowed = true
+		u.add(e, ok)
+	}
+}
+
+// learner returns a function that adds a peer's record, and reports whether it ends the search.
+func (u *request) learner(borrowed bool) func(peer.AddrInfo, []byte) bool {
+	asked := time.Now()
+	return func(from peer.AddrInfo, record []byte) bool {
+		r, _ := responses.ParseShared(record, asked)
+		e, ok := decode(r.Response)
+		e.peer, e.borrowed = from, borrowed
+		u.add(e, ok)
+		next := decide(u.situation(u.latest()))
+		return next == serveFresh || next == serveChecked
+	}
+}
+
+func (u *request) askPeers() {
+	u.askedPeers = true
+	u.cache.Blobs.Consult(u.Context(), u.name, RecordKind, u.learner(false))
+	for _, name := range u.borrowable() {
+		u.cache.Blobs.Consult(u.Context(), name, RecordKind, u.learner(true))
+	}
+}

@@ -1,0 +1,172 @@
+package urlcache
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"net/http"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/httpcache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
+)
+
+// A request is the state of one Request.
+type request struct {
+	Request
+	cache    *Cache
+	w        http.ResponseWriter
+	whole    http.Header // the client's, without ranges and preconditions
+	withheld *Request    // the same with its password, if that is not sent
+	arrived  time.Time
+
+	hasCredentials bool
+	// client stands for the Authorization, principal for all credentials and the query, and anonymous
+	// for the query.
+	client, principal, anonymous provenance.Principal
+	name                         blobs.Digest // of the latest response to the principal
+
+	known                               []representation
+	turn                                chan struct{} // nil unless it is this request's turn
+	hadTurn, askedPeers, awaitedElected bool
+	lost                                bool  // no host has the body of the latest response
+	failure                             error // of the origin
+}
+
+func (u *request) situation(latest representation) situation {
+	return situation{
+		method: u.Method, header: u.Header, opaque: u.ContentLength != 0 || u.Target.Opaque != "", arrived: u.arrived, now: time.Now(),
+		latest: latest, lost: u.lost, private: u.cache.Private, unshared: u.cache.unshared.Has(u.name),
+		hadTurn: u.hadTurn, askedPeers: u.askedPeers, awaitedElected: u.awaitedElected, failed: u.failure != nil,
+	}
+}
+
+// All origins have the mirror's host and port, so pip, uv and others send each the password of
+// any. It is therefore withheld from an origin until that asks for it.
+
+// A challenge is an origin that has asked for a password, and the hash of that password.
+type challenge struct {
+	origin   string
+	password [sha256.Size]byte
+}
+
+var errChallenged = errors.New("the origin asks for the password")
+
+// maxReplay is the size up to which a request's body is kept, to send it again with the password.
+const maxReplay = 16 << 20
+
+// Serve responds as the origin would. It returns an error only if it has written nothing.
+func (c *Cache) Serve(w http.ResponseWriter, r Request) error {
+	password := r.Header.Get("Authorization")
+	asked := challenge{r.Target.Scheme + "://" + r.Target.Host, sha256.Sum256([]byte(password))}
+	if password != "" && !r.Proxied && !c.Gate.GetsPasswords(r.Target) && !c.challenged.Has(asked) {
+		body, err := io.ReadAll(io.LimitReader(r.Body, maxReplay))
+		if err != nil {
+			return err
+		}
+		anonymous := r
+		anonymous.Request = r.Clone(r.Context())
+		anonymous.Header.Del("Authorization")
+		anonymous.Body, r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body), r.Body)), io.NopCloser(bytes.NewReader(body))
+		if err := c.serve(w, anonymous, &r); err != errChallenged {
+			return err
+		}
+		if c.challenged.Put(asked, struct{}{}); len(body) == maxReplay {
+			http.Error(w, "tapestry mirror: the origin has asked for your password only now; repeat the request", http.StatusServiceUnavailable)
+			return nil
+		}
+	}
+	return c.serve(w, r, nil)
+}
+
+func (c *Cache) serve(w http.ResponseWriter, r Request, withheld *Request) error {
+	u, err := c.newRequest(w, r)
+	if err != nil {
+		return err
+	}
+	u.withheld = withheld
+	return u.run()
+}
+
+// explainRefusal handles a status that may be due to the withheld password, and reports whether it
+// has.
+func (u *request) explainRefusal(status int) (_ bool, err error) {
+	switch {
+	case u.withheld == nil:
+	case status == http.StatusUnauthorized:
+		return true, errChallenged
+	case status == http.StatusForbidden || status == http.StatusNotFound:
+		advice := "your password was not sent, because " + u.Target.Host + " has not asked for it; if it needs it, start the daemon with --mirror-private-origin " + u.Target.Host
+		u.w.Header().Set("Npm-Notice", advice) // npm prints this header, and not the body.
+		http.Error(u.w, "tapestry mirror: "+http.StatusText(status)+"; "+advice, status)
+		return true, nil
+	}
+	return false, nil
+}
+
+// impersonal matches the request headers that are known not to be credentials.
+var impersonal = regexp.MustCompile(`^(Accept(-Charset|-Encoding|-Language)?|Cache-Control|Cache-Store|Expires|Pragma|User-Agent|Referer|Priority|Dnt|Te|Via|` +
+	`Upgrade-Insecure-Requests|Sec-.*|Cargo-Protocol|Git-Protocol|Icy-Metadata|Pacote-.*|Npm-(Auth-Type|Command|In-Ci|Scope|Session)|Traceparent|Tracestate)$`)
+
+// newRequest derives the client's principal. Any header that may be a credential is part of it.
+func (c *Cache) newRequest(w http.ResponseWriter, r Request) (u *request, err error) {
+	c.dropPublicCookies(r)
+	u = &request{Request: r, cache: c, w: w, whole: httpcache.Unconditional(r.Header), arrived: time.Now()}
+	if u.client, err = c.Gate.Identify(r.Context(), r.Target.Host, r.Header.Get("Authorization")); err != nil {
+		return nil, err
+	}
+	everyone, _ := c.Gate.Identify(r.Context(), r.Target.Host, "") // Only a password takes time.
+	var others []string
+	for name, values := range u.whole {
+		if !impersonal.MatchString(name) && (name != "Authorization" || len(values) > 1) {
+			others = append(others, name)
+		}
+	}
+	with := func(p provenance.Principal, more string) provenance.Principal {
+		if more += r.Target.RawQuery; more == "" {
+			return p
+		}
+		return provenance.Principal(responses.Key{Body: more}.For(string(p)).Digest.String())
+	}
+	u.hasCredentials = len(others) > 0 || u.client != everyone
+	u.principal, u.anonymous = with(u.client, httpcache.Hash(u.whole, others)), with(everyone, "")
+	u.name = u.nameOf(resourceRecord, u.principal, "")
+	return u, nil
+}
+
+func (u *request) scope() string {
+	return u.Target.Scheme + "://" + u.Target.Host + u.Target.EscapedPath()
+}
+
+// A client that returns a cookie has a credential, and so a cache of its own. An anonymous one
+// therefore gets no cookie with a file that others can use.
+
+type cookie struct{ host, name string }
+
+// withholdCookies removes the cookies from such a response. Those of a public one are no
+// credentials, whichever other response sets them.
+func (u *request) withholdCookies(response http.Header) {
+	for _, line := range response.Values("Set-Cookie") {
+		if name, _, _ := strings.Cut(line, "="); httpcache.MarkedPublic(response) {
+			u.cache.cookies.Put(cookie{u.Target.Host, name}, struct{}{})
+		}
+	}
+	response.Del("Set-Cookie")
+}
+
+func (c *Cache) dropPublicCookies(r Request) {
+	var kept []string
+	for pair := range strings.SplitSeq(strings.Join(r.Header.Values("Cookie"), "; "), "; ") {
+		if name, _, _ := strings.Cut(pair, "="); pair != "" && !c.cookies.Has(cookie{r.Target.Host, name}) {
+			kept = append(kept, pair)
+		}
+	}
+	if r.Header.Del("Cookie"); len(kept) > 0 {
+		r.Header.Set("Cookie", strings.Join(kept, "; "))
+	}
+}

@@ -1,0 +1,265 @@
+package urlcache
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/httpcache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
+)
+
+// A basis is why a response is served, as a parameter of the header Cache-Status (RFC 9211).
+type basis string
+
+const (
+	fresh   basis = "hit"
+	checked basis = "fwd=stale; fwd-status=304"
+	missed  basis = "fwd=uri-miss; stored"
+	stale   basis = "hit; ttl=-1"
+	relayed basis = "fwd=miss"
+)
+
+// serveKnown serves a response that is fresh or has been checked, after the given action. It fails
+// if no host has the body.
+func (u *request) serveKnown(e representation, after action) error {
+	if e.Digest == "" {
+		return u.serveVersion(e, &source{request: u, version: e})
+	}
+	why := checked
+	if after == serveFresh {
+		why = fresh
+	}
+	if err := u.findBody(e); err != nil {
+		return err
+	}
+	if after == check || e.peer.ID != "" {
+		u.remember(e)
+	}
+	u.endTurn()
+	return u.serve(e, why)
+}
+
+// findBody fails if the client needs the body of e, and no host has it. It gets a small one at
+// once, so that a slow peer costs little time.
+func (u *request) findBody(e representation) error {
+	d, err := blobs.ParseDigest(e.Digest)
+	status, _ := httpcache.Evaluate(u.Request.Request, e.Header, e.Validator)
+	if _, here := u.cache.Blobs.Stat(u.Context(), d); err != nil || here || status != http.StatusOK || u.Method == http.MethodHead {
+		return err
+	}
+	if u.cache.Private && u.cache.Blobs.FindOnPeers(u.Context(), d, e.Size, e.peer) {
+		return nil
+	}
+	return cache.ErrNotFound
+}
+
+// serveVersion serves a response whose digest this host may not know. One host downloads it, and
+// the others follow.
+func (u *request) serveVersion(e representation, from *source) error {
+	c, name, asked := u.cache, u.versionName(e), time.Now()
+	v := cache.Version{
+		Name: name, Size: e.Size, Origin: from, OriginID: u.Target.Host, Kind: RecordKind, Begun: u.endTurn,
+		Known: func() bool {
+			record, _ := load(c.Records, name)
+			return record.hasBodyOf(e)
+		},
+		Done: func(d blobs.Digest, size int64) { u.downloaded(e, d, size) },
+	}
+	if c.Private {
+		v.Learn = func(data []byte) {
+			r, _ := responses.ParseShared(data, asked)
+			if record, _ := decode(r.Response); record.hasBodyOf(e) && !v.Known() {
+				c.store(name, record)
+			}
+		}
+	}
+	err := u.respond(e, missed, func(r *http.Request) error {
+		switch {
+		case v.Known():
+			return cache.ErrKnown
+		case !isWhole(r.Header) && !c.Blobs.Arrives(v):
+			return c.Blobs.FindVersion(r.Context(), v)
+		}
+		return c.Blobs.ServeVersion(u.w, r, v)
+	})
+	if record, _ := load(c.Records, name); errors.Is(err, cache.ErrKnown) && record.hasBodyOf(e) {
+		e.Digest = record.Digest
+		return u.serveKnown(e, check)
+	}
+	return err
+}
+
+// downloaded records the digest of a representation that this host has received.
+func (u *request) downloaded(e representation, d blobs.Digest, size int64) {
+	e.Digest, e.Size = d.String(), size
+	if e.Validator != "" && size > cache.SmallBlob {
+		u.cache.store(u.versionName(e), e)
+	}
+	u.remember(e)
+	u.noteUse()
+}
+
+func (u *request) noteUse() {
+	if !u.hasCredentials {
+		u.cache.Gate.NoteUse(u.Context(), responses.Name{Digest: u.name})
+	}
+}
+
+// serve responds with a stored representation.
+func (u *request) serve(e representation, why basis) error {
+	return u.respond(e, why, func(r *http.Request) error {
+		d, err := blobs.ParseDigest(e.Digest)
+		if err != nil {
+			return err
+		}
+		b := cache.Blob{
+			Digest: d, Size: e.Size, OriginID: u.Target.Host,
+			Done: func() {
+				u.cache.Gate.Grant(d, provenance.Grant{Origin: u.scope(), Scope: u.scope(), Principal: u.principal, Time: e.time})
+			},
+			Wrong: func() { // The origin's validator is not strong, or a peer's record is false.
+				u.cache.Records.Remove(responses.Name{Digest: u.versionName(e)})
+				u.remember(representation{time: time.Now()})
+			},
+		}
+		if e.Validator != "" && e.Size > cache.SmallBlob && why != stale {
+			b.Origin = &source{request: u, version: e}
+		}
+		if !u.cache.Private {
+			b.Allow = func(_ context.Context, c cache.Copy) bool { return !c.Peer }
+		}
+		u.noteUse()
+		return u.cache.Blobs.Serve(u.w, r, b)
+	})
+}
+
+// respond sets the headers of e, and calls body unless they are the whole response.
+func (u *request) respond(e representation, why basis, body func(*http.Request) error) error {
+	h := u.w.Header()
+	before := h.Clone()
+	u.setHeader(e.Header, why)
+	if why == stale || e.Lifetime > 0 {
+		h.Set("Age", strconv.Itoa(int(e.ageAt(time.Now()).Seconds())))
+	}
+	status, rest := e.Status, u.Request.Request
+	if status == http.StatusOK {
+		status, rest = httpcache.Evaluate(rest, e.Header, e.Validator)
+	}
+	if status == http.StatusOK && e.Size >= 0 {
+		h.Set("Content-Length", strconv.FormatInt(e.Size, 10))
+	}
+	if status != http.StatusOK || u.Method == http.MethodHead {
+		h.Del("Content-Range")
+		if status != http.StatusOK {
+			h.Del("Content-Encoding")
+		}
+		u.w.WriteHeader(status)
+		return nil
+	}
+	err := body(rest)
+	if err != nil {
+		clear(h)
+		maps.Copy(h, before)
+	}
+	return err
+}
+
+func (u *request) setHeader(from http.Header, why basis) {
+	h := u.w.Header()
+	h["Content-Type"] = nil // which keeps net/http from guessing one
+	u.CopyHeader(h, from)
+	status := "tapestry; " + string(why)
+	if !u.cache.Private {
+		status += `; detail="open overlay: not shared with other hosts"`
+	}
+	h.Add("Cache-Status", status)
+}
+
+// serveStale serves what is stored in place of an origin that has failed, and reports whether it
+// has. That is the latest response whose body some host has, or else a pinned one.
+func (u *request) serveStale() bool {
+	c := u.cache
+	if u.withheld != nil { // The origin may have asked another host, or an earlier run.
+		if full, err := c.newRequest(u.w, *u.withheld); err == nil {
+			if full.recall(); full.serveStale() {
+				return true
+			}
+		}
+	}
+	if c.Private && !u.askedPeers {
+		u.askPeers()
+	}
+	pinned, _ := load(c.Pinned, u.name)
+	if u.hasCredentials {
+		pinned, _ = load(c.Pinned, u.nameOf(resourceRecord, u.anonymous, ""))
+	}
+	hasOwn := slices.ContainsFunc(u.known, func(e representation) bool { return !e.borrowed })
+	outdated := false // a later version exists, which a range would continue
+	for i, e := range append(u.known, pinned) {
+		expired := i < len(u.known) && time.Since(e.time) > c.TTL && !e.isFresh()
+		switch {
+		case e.Status == http.StatusOK && (!u.selects(e) || expired || (e.borrowed && (e.Credentialed || hasOwn))):
+		case e.Status != http.StatusOK && (e.volatile || outdated):
+		case e.Status == 0, u.withheld != nil && e.Status == http.StatusUnauthorized:
+			return false
+		case httpcache.MustRevalidate(e.Header) && !e.isFresh() && !c.Offline, outdated && u.Header.Get("Range") != "":
+			return false
+		case (e.Status != http.StatusOK || u.findBody(e) == nil) && u.serve(e, stale) == nil:
+			c.Gate.NoteStale(u.Target.Host, u.scope(), e.time)
+			return true
+		default:
+			outdated = true
+		}
+	}
+	return false
+}
+
+// errReplaced reports that the origin no longer has the version that a check has named.
+var errReplaced = fmt.Errorf("the file has changed at its origin: %w", origin.ErrNotContent)
+
+// A source implements cache.Origin for one version.
+type source struct {
+	request *request
+	version representation
+	begun   atomic.Pointer[http.Response] // that of the check, until its body is taken
+}
+
+// Open implements cache.Origin.
+func (s *source) Open(ctx context.Context, from, to int64) (io.ReadCloser, int64, error) {
+	q := s.request.originRequest(s.request.whole.Clone())
+	if s.version.Header.Get("Content-Encoding") == "" {
+		q.Header.Del("Accept-Encoding")
+	}
+	if from == 0 {
+		q.Begun = s.begun.Swap(nil)
+	}
+	q.Verify = func(resp *http.Response) error {
+		if s.request.describe(resp, time.Now()).identity() != s.version.identity() {
+			return errReplaced
+		}
+		return nil
+	}
+	d, err := s.request.cache.Origin.Open(ctx, q, from, to, s.version.Size)
+	switch {
+	case origin.Unavailable(err):
+		return nil, 0, fmt.Errorf("%w: %w", cache.ErrUnavailable, err)
+	case err != nil:
+		return nil, 0, err
+	case d.Size != s.version.Size:
+		d.Close()
+		return nil, 0, errReplaced
+	}
+	return d, d.Size, nil
+}
