@@ -238,8 +238,8 @@ type Message struct {
 	// intercepted, and in Deliver, it has been.
 	EnRoute bool
 	// Missed is the number of earlier messages of RouteToAll, from this sender to this object, that
-	// this node could not get in time, and never will. The count starts with the subscription, and
-	// starts over after 13 minutes without a message.
+	// this node could not get in time, and never will. The count starts with the first message that
+	// is sent to it, and starts over after 13 minutes without one.
 	Missed uint64
 }
 

@@ -6685,7 +6685,7 @@ type ServersMessage struct {
 	QuietMs       uint32   `protobuf:"varint,12,opt,name=quiet_ms,json=quietMs,proto3" json:"quiet_ms,omitempty"`       // how long the sender must be silent before a server gossips
 	ToAll         bool     `protobuf:"varint,13,opt,name=to_all,json=toAll,proto3" json:"to_all,omitempty"`             // the roots do not know all servers
 	AgeMs         uint32   `protobuf:"varint,14,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`             // if a server may have relayed the message: the time since its call began
-	Run           uint32   `protobuf:"fixed32,15,opt,name=run,proto3" json:"run,omitempty"`                             // changes when the sender restarts
+	Run           uint32   `protobuf:"fixed32,15,opt,name=run,proto3" json:"run,omitempty"`                             // changes when the sender restarts, or gives up a message
 	HelpBelow     uint64   `protobuf:"varint,16,opt,name=help_below,json=helpBelow,proto3" json:"help_below,omitempty"` // the sender asks for help with the unsettled messages below this number
 	Repair        bool     `protobuf:"varint,17,opt,name=repair,proto3" json:"repair,omitempty"`                        // the call has returned
 	Subscribed    bool     `protobuf:"varint,18,opt,name=subscribed,proto3" json:"subscribed,omitempty"`                // the receiver was a known server when the call began

@@ -101,6 +101,9 @@ func (s *Service) keep(from stream, k *keptMessage, delay time.Duration) *keptSt
 // shrink drops the oldest messages beyond the limit of bytes, first those of other senders.
 func (s *Service) shrink() {
 	for b := &s.buffer; b.bytes > s.cfg.RepairBytes; {
+		if b.copies.Len() == 0 {
+			s.run++
+		}
 		s.drop(cmp.Or(b.copies.Front(), b.own.Front()).Value.(*keptMessage))
 	}
 }

@@ -233,7 +233,7 @@ func (d *delivery) repeat(sub unconfirmedSubtree, m *wire.ServersMessage) {
 func (d *delivery) applyServerAnswer(id idspace.ID, to *recipient, answer *wire.ServersAnswer, err error) {
 	switch {
 	case err == nil && isEmpty(answer):
-		to.gone, to.silent, to.seen = true, false, time.Time{}
+		to.gone, to.silent, to.subscribed, to.seen = true, false, false, time.Time{}
 		return
 	case err == nil:
 		d.add(answer)

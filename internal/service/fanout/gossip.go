@@ -279,7 +279,7 @@ func (s *Service) receiveRelayed(packed []byte, in overlay.Inbound) error {
 	if err != nil {
 		return err
 	}
-	h, sender, err := s.verify(m, in.By)
+	h, sender, err := s.verify(m)
 	if err != nil || !s.node.Serves(pointers.Key(objectOf(m.Guid, m.App))) {
 		return err
 	}

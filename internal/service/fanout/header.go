@@ -55,25 +55,23 @@ func (s *Service) sign(m *wire.ServersMessage, h *wire.ServersHeader) {
 // unsignedBytes is the room for the other fields of a message, and for relaying it.
 const unsignedBytes = 256
 
-// verify returns the header of m and its sender. If the connection has proven the sender, the
-// signature matters only to the servers to which m may be relayed.
-func (s *Service) verify(m *wire.ServersMessage, proven idspace.ID) (*wire.ServersHeader, idspace.ID, error) {
-	h, err := wire.Unpack(m.Header, new(wire.ServersHeader))
-	if err == nil && m.Id != objectOf(m.Guid, m.App).id(h.Seq) {
-		err = errors.New("the ID does not match the header")
-	}
-	key, invalid := crypto.UnmarshalPublicKey(m.Key)
-	if err = errors.Join(err, invalid); err != nil {
-		return nil, idspace.ID{}, err
-	}
-	p, err := peer.IDFromPublicKey(key)
-	if sender := overlay.IDOf(p); err != nil || sender == proven {
-		return h, sender, err
+// verify returns the header of m and its sender.
+func (s *Service) verify(m *wire.ServersMessage) (h *wire.ServersHeader, sender idspace.ID, err error) {
+	key, err := crypto.UnmarshalPublicKey(m.Key)
+	if err != nil {
+		return nil, sender, err
 	}
 	if good, err := key.Verify(s.signedText(m), m.Signature); err != nil || !good {
-		return nil, idspace.ID{}, errors.Join(errors.New("bad signature"), err)
+		return nil, sender, errors.Join(errors.New("bad signature"), err)
 	}
-	return h, overlay.IDOf(p), nil
+	p, err := peer.IDFromPublicKey(key)
+	if err != nil {
+		return nil, sender, err
+	}
+	if h, err = wire.Unpack(m.Header, new(wire.ServersHeader)); err == nil && m.Id != objectOf(m.Guid, m.App).id(h.Seq) {
+		err = errors.New("the ID does not match the header")
+	}
+	return h, overlay.IDOf(p), err
 }
 
 func sentAt(h *wire.ServersHeader) time.Time { return time.UnixMilli(int64(h.GetSentMs())) }

@@ -84,13 +84,12 @@ const (
 	maxRemembered = 1 << 20
 	// transitMargin allows for the time in transit, which the age in a message does not include.
 	transitMargin = time.Second
+	keyFormat     = "/%d-%x" // the minute of expiry, and the messageKey
 )
 
 // sinceKey holds inbox.since in Unix seconds. Every other key names a message, and has no value, or
 // a note.
 var sinceKey = datastore.NewKey("since")
-
-const keyFormat = "/%d-%x" // the minute of expiry, and the messageKey
 
 func storeKey(expires minute, key messageKey) datastore.Key {
 	return datastore.RawKey(fmt.Sprintf(keyFormat, expires, key))

@@ -91,7 +91,7 @@ func (s *Service) turnOf(from stream, m *wire.ServersMessage, h *wire.ServersHea
 		o.unknown = nil // The new run may use these numbers.
 		return nil, false
 	}
-	if m.Subscribed {
+	if m.Subscribed || (m.AgeMs == 0 && !m.Repair) {
 		o.since = min(o.since, h.Seq)
 	}
 	t = &turn{o, s, from, h, predecessors(h), unpackSpans(h.Held).newest(maxHeld).intersect(between(0, h.Seq)), time.Now()}
@@ -129,6 +129,7 @@ func (t *turn) enter() bool {
 func (t *turn) refuse() {
 	t.Lock()
 	defer t.Unlock()
+	t.unknown = t.unknown.minus(only(t.header.Seq)).newest(anyCount)
 	t.skip(only(t.header.Seq).minus(t.closed).minus(t.waiting))
 }
 
@@ -146,7 +147,7 @@ func (t *turn) isQueued() bool { return len(t.waiting.intersect(t.before)) > 0 }
 // start if the error is nil.
 func (t *turn) await(ctx context.Context) (missed uint64, _ error) {
 	t.Lock()
-	if !t.sleep(ctx, t.untilTurn) {
+	if t.sleep(ctx, t.untilTurn); ctx.Err() != nil {
 		t.Unlock()
 		return 0, ctx.Err()
 	}
@@ -163,7 +164,7 @@ func (t *turn) await(ctx context.Context) (missed uint64, _ error) {
 	missed = t.missed + gap.minus(between(0, t.since)).count()
 	unsaved, seq := t.unsaved || len(lost) > 0 || h.First > t.first || t.restored || time.Since(t.saved) > time.Minute, only(h.Seq)
 	t.closed, t.waiting, t.starting = t.closed.plus(lost).plus(seq).covered(maxClosedRuns), t.waiting.minus(seq), t.starting.plus(seq)
-	t.first, t.since, t.missed, t.unsaved, t.restored = max(t.first, h.First), min(t.since, h.Seq), 0, false, false
+	t.first, t.missed, t.unsaved, t.restored = max(t.first, h.First), 0, false, false
 	timeout, _ := timeouts(h)
 	t.handling[h.Seq], t.credit = time.Now().Add(timeout), min(t.credit+creditPerTurn, creditPerCall*int(t.waiting.count()))
 	if unsaved {
@@ -202,8 +203,8 @@ func (t *turn) neverHandled(lost spans) spans {
 }
 
 // sleep releases the lock for the time that delay returns, or until its channel is closed, and
-// repeats that until the time is not positive. It returns false if ctx is done first.
-func (t *turn) sleep(ctx context.Context, delay func() (time.Duration, <-chan struct{})) bool {
+// repeats that until the time is not positive, or ctx is done.
+func (t *turn) sleep(ctx context.Context, delay func() (time.Duration, <-chan struct{})) {
 	for wait, changed := delay(); wait > 0 && ctx.Err() == nil; wait, changed = delay() {
 		t.Unlock()
 		select {
@@ -213,7 +214,6 @@ func (t *turn) sleep(ctx context.Context, delay func() (time.Duration, <-chan st
 		}
 		t.Lock()
 	}
-	return ctx.Err() == nil
 }
 
 // untilTurn is the delay for the predecessors that are waiting, missing or being handled. A
@@ -226,9 +226,6 @@ func (t *turn) untilTurn() (wait time.Duration, _ <-chan struct{}) {
 	if absent := t.absent(); len(absent) > 0 {
 		if wait = GapTimeout - min(time.Since(t.arrived), time.Since(t.filled)); wait > 0 {
 			return wait, t.changed
-		}
-		if t.service.inbox.covers(time.UnixMicro(int64(absent[0].lo))) { // This node is older than their run.
-			t.since = min(t.since, absent[0].lo)
 		}
 		t.skip(absent)
 	}
@@ -269,14 +266,10 @@ func (s *Service) unseen(from stream, offered spans) spans {
 		return nil
 	}
 	var skipped spans
-	s.mu.Lock()
-	if o := s.orders[from]; o != nil {
-		o.Lock()
+	s.withOrder(from, func(o *order) {
 		skipped = slices.DeleteFunc(offered.intersect(o.unknown), span.isJump) // A digest may cover unused numbers.
 		offered = offered.minus(o.closed).minus(o.waiting)
-		o.Unlock()
-	}
-	s.mu.Unlock()
+	})
 	if wanted := s.oldestUnseen(from, offered); len(wanted) > 0 {
 		return wanted
 	}
@@ -296,6 +289,17 @@ func (s *Service) oldestUnseen(from stream, offered spans) (wanted spans) {
 		}
 	}
 	return wanted
+}
+
+// withOrder calls f with the locked order of a stream, if there is one.
+func (s *Service) withOrder(from stream, f func(*order)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if o := s.orders[from]; o != nil {
+		o.Lock()
+		defer o.Unlock()
+		f(o)
+	}
 }
 
 func (o *order) isIdle() bool {

@@ -145,6 +145,9 @@ func (s *Service) end(d *delivery, expires time.Time) {
 	if expires.Before(d.expires) { // Servers rely on the earlier time.
 		d.expires = expires
 	}
+	if expires.IsZero() && len(lacking) > 0 {
+		s.run++
+	}
 	if (len(lacking) == 0 && !d.multicast) || !time.Now().Before(d.expires) {
 		return
 	}

@@ -54,8 +54,7 @@ func (s *Service) startRepairs(ctx context.Context) bool {
 		case ks.next.After(now):
 		case ks.sender == s.cfg.Self:
 			ks.next = now.Add(repairInterval)
-			s.settleConfirmed(ks)
-			s.startDraining(ks)
+			s.repairOwn(ks)
 			ks.searching = ks.searching || (ks.toAll && s.group.Go(func() { s.search(ctx, ks) }))
 		case len(s.toOffer(ks)) > 0:
 			rumors = append(rumors, ks)
@@ -79,9 +78,9 @@ func (s *Service) lacks(ks *keptStream, id idspace.ID, messages spans) *backlog 
 	return b
 }
 
-// settleConfirmed settles the messages that all servers have. It keeps those that were multicast,
-// because a server that is down is not known.
-func (s *Service) settleConfirmed(ks *keptStream) {
+// repairOwn drains the backlogs, and settles the messages that all servers have. It keeps those
+// that were multicast, because a server that is down is not known.
+func (s *Service) repairOwn(ks *keptStream) {
 	confirmed := ks.kept
 	for id, b := range ks.backlogs {
 		for _, set := range []*spans{&b.lacked, &b.confirmed, &b.queued, &b.attempted, &b.subscribed} {
@@ -91,6 +90,7 @@ func (s *Service) settleConfirmed(ks *keptStream) {
 			delete(ks.backlogs, id)
 			s.buffer.bytes -= backlogOverhead
 		}
+		s.drain(ks, id, b)
 	}
 	for seq := range confirmed.all() {
 		k := ks.messages[seq]
@@ -109,12 +109,6 @@ func (s *Service) offer(id idspace.ID, o object, wants spans) {
 	defer s.mu.Unlock()
 	if ks := s.buffer.streams[stream{s.cfg.Self, o}]; ks != nil {
 		s.drain(ks, id, s.lacks(ks, id, wants))
-	}
-}
-
-func (s *Service) startDraining(ks *keptStream) {
-	for id, b := range ks.backlogs {
-		s.drain(ks, id, b)
 	}
 }
 

@@ -86,9 +86,8 @@ func (s *Service) search(ctx context.Context, ks *keptStream) {
 	}
 	if due && !ks.incomplete {
 		ks.found = asked
-		s.settleConfirmed(ks)
 	}
-	s.startDraining(ks)
+	s.repairOwn(ks)
 }
 
 // distinct returns the subtrees without duplicates, in random order.

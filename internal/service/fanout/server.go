@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
@@ -19,7 +20,9 @@ func (s *Service) handle(ctx context.Context, in overlay.Inbound) ([]byte, error
 	if err != nil {
 		return nil, err
 	}
-	if !s.node.Serves(pointers.Key(objectOf(m.Guid, m.App))) {
+	from := stream{in.From, objectOf(m.Guid, m.App)}
+	if !s.node.Serves(pointers.Key(from.object)) {
+		s.withOrder(from, func(o *order) { o.since = math.MaxUint64 }) // The subscription has ended.
 		return wire.Pack(new(wire.ServersAnswer)), nil
 	}
 	if len(m.Recent) > 0 {
@@ -28,10 +31,10 @@ func (s *Service) handle(ctx context.Context, in overlay.Inbound) ([]byte, error
 	var h *wire.ServersHeader
 	if m.Header != nil {
 		var sender idspace.ID
-		if h, sender, err = s.verify(m, in.By); err != nil || sender != in.From {
+		if h, sender, err = s.verify(m); err != nil || sender != in.From {
 			return nil, errors.Join(errors.New("the message is not its sender's"), err)
 		}
-		s.dropSettled(stream{sender, objectOf(m.Guid, m.App)}, unpackSpans(m.Settled))
+		s.dropSettled(from, unpackSpans(m.Settled))
 		if in.Authenticated = in.Authenticated || isRecent(h); !in.Authenticated {
 			h = nil // A replay must count for no more than a forgery.
 		}

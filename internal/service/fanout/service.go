@@ -35,7 +35,6 @@ type Service struct {
 	inbox        *inbox
 	last         lru.Cache[object, audience] // recipients of the last message to each object
 	unresponsive unresponsiveSet
-	run          uint32                           // distinguishes this run from earlier ones
 	heard        lru.Cache[messageKey, time.Time] // when each run of a sender was last heard, or answered
 	rounds       atomic.Uint64
 	pushes       *rate.Limiter
@@ -49,6 +48,7 @@ type Service struct {
 	outbox map[object]*outStream
 	orders map[stream]*order
 	buffer buffer
+	run    uint32 // changes when this node gives up a message, so that its servers stand in
 }
 
 // Config configures a Service.

@@ -8,7 +8,6 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/crypto"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -55,7 +54,7 @@ func TestSignatureCoversTheMessage(t *testing.T) {
 		m := &wire.ServersMessage{Id: o.id(1), Guid: slices.Clone(o.GUID[:]), App: o.App, Payload: make([]byte, wire.MaxPayload-1024)}
 		s.sign(m, &wire.ServersHeader{Seq: 1})
 		change(m)
-		if _, _, err := s.verify(m, idspace.ID{1}); (err == nil) != (name == "") {
+		if _, _, err := s.verify(m); (err == nil) != (name == "") {
 			t.Errorf("with another %s: %v", name, err)
 		}
 	}

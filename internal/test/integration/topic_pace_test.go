@@ -140,3 +140,31 @@ func TestTopicDigestCoversManyTopics(t *testing.T) {
 		}
 	})
 }
+
+// A subscription has a beginning, also if older messages are still kept for another subscriber.
+func TestTopicCountsOnlyOwnSubscription(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, l := newTopic(t, p2ptest.Config{Seed: 1}, 5, tapestry.WithRepairBuffer(5*time.Minute, 1<<20))
+		sender, late, returning := c.Live[0], c.Live[1], c.Live[2]
+		feed := func(count int) {
+			for range count {
+				l.send(t.Context(), sender, time.Second)
+				sleep(5 * time.Second)
+			}
+		}
+		feed(1)
+		c.Kill(c.Live[4])
+		check(t, returning.UnpublishObject(t.Context(), topic, app))
+		feed(45) // The roots drop the dead one, so that the later messages are settled.
+		for _, m := range []*nodetest.Member{late, returning} {
+			check(t, m.PublishObject(t.Context(), topic, app))
+		}
+		feed(4)
+		for _, m := range []*nodetest.Member{late, returning} {
+			if got, missed := l.of(m); missed > 0 || got[len(got)-1] != len(l.calls)-1 {
+				t.Errorf("it has %v, and was told of %d", got, missed)
+			}
+		}
+	})
+}

@@ -204,7 +204,8 @@ func (l *topicLog) check(t *testing.T, m *nodetest.Member, agreed []int, subscri
 		if slices.Contains(got, n) || call.began.Before(subscribed) {
 			continue
 		}
-		if lost = append(lost, n); slices.Contains(agreed, n) && !call.forgotten {
+		counts := slices.ContainsFunc(got, func(other int) bool { return l.calls[other].precedes(call) && !l.calls[other].began.Before(subscribed) })
+		if lost = append(lost, n); slices.Contains(agreed, n) && !call.forgotten && counts {
 			mustReport = append(mustReport, n)
 		}
 	}
