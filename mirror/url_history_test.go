@@ -164,8 +164,8 @@ func (h *urlHistory) direct(q urlRequest, f webFile, version int) *httptest.Resp
 // later. A cache may serve a range that the origin would ignore, and a HEAD that it would refuse.
 func (h *urlHistory) matches(q urlRequest, got *httptest.ResponseRecorder, f webFile, t time.Time) bool {
 	plain := q
-	if plain.header = q.header.Clone(); f.vary == "Accept-Encoding" && got.Header().Get("Content-Encoding") == "" {
-		plain.header.Del(f.vary)
+	if plain.header = q.header.Clone(); got.Header().Get("Content-Encoding") == "" {
+		plain.header.Del("Accept-Encoding")
 	}
 	able := f
 	able.head, able.noRanges = 0, false

@@ -258,6 +258,7 @@ func TestIndexLinksToMirror(t *testing.T) {
 		{"/config.json", "", "cargo/1.95", `{"dl": "https://listed.example/{crate}"}`, `{"dl": "` + at + `listed.example/{crate}"}`},
 		{"/config.json", "", "cargo 1.70", `{"dl": "https://listed.example"}`, `{"dl": "` + at + `listed.example"}`},
 		{"/index.yaml", "", "Helm/4.2", "- https://listed.example/src\n- https://listed.example/a.tgz\n", "- https://listed.example/src\n- " + at + "listed.example/a.tgz\n"},
+		{"/index.yaml", "", "Helm/3.9", "- /charts/a.tgz", "- " + at + "files.example/charts/a.tgz"},
 		{"/a", corgi, "npm/11 node/22", `{"tarball":"https://listed.example/a.tgz"}`, ""},
 		{"/config.json", "", "curl/8", `{"dl": "https://listed.example/"}`, ""},
 	} {

@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 )
 
 // pinsDir holds an empty file for each pinned blob. Older releases ignore it.
@@ -46,7 +48,7 @@ func (s *Store) Pin(d Digest, pinned bool) error {
 	if size > s.limit-s.pinnedBytes() {
 		return ErrNoRoom
 	}
-	if err := errors.Join(os.MkdirAll(filepath.Dir(s.pinPath(d)), 0o700), syncFile(s.wholePath(d))); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Dir(s.pinPath(d)), 0o700), atomicfile.SyncDir(s.wholePath(d))); err != nil { // A small blob is not synced yet.
 		return err
 	}
 	if err := os.WriteFile(s.pinPath(d), nil, 0o600); err != nil {
@@ -54,15 +56,6 @@ func (s *Store) Pin(d Digest, pinned bool) error {
 	}
 	s.pins[d] = struct{}{}
 	return nil
-}
-
-// syncFile makes a blob durable. A small one is not when it is stored.
-func syncFile(path string) error {
-	f, err := os.OpenFile(path, os.O_RDWR, 0)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
 }
 
 // Pinned reports whether a blob is pinned.

@@ -2,9 +2,9 @@ package cache
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"io"
-	"io/fs"
 	"net/http"
 	"time"
 
@@ -94,30 +94,46 @@ func (c *peerClient) learn(ctx context.Context, v Version, peers []peer.AddrInfo
 	}) || v.Known()
 }
 
-// A Copier stores a version that the caller receives itself. The caller must call End.
+// A Copier stores a blob that the caller receives itself, and that others cannot follow. A nil
+// Copier stores nothing.
 type Copier struct{ election *election }
 
-// BeginCopy begins to store a version that others cannot follow. It uses only Name and Done.
-func (c *Cache) BeginCopy(ctx context.Context, v Version) (*Copier, error) {
-	file, body, err := c.store.BeginUnnamed(ctx, v.Name)
+// BeginCopy returns a Copier that calls done with the result, or nil if the blob cannot be stored.
+// size is -1 if it is unknown. The caller must call End.
+func (c *Cache) BeginCopy(size int64, done func(d Digest, size int64)) *Copier {
+	v := Version{Done: done}
+	rand.Read(v.Name[:])
+	file, body, err := c.store.BeginUnnamed(c.group.Context(), v.Name)
 	if err != nil {
-		return nil, err
+		return nil
 	}
 	body.Close()
-	if file == nil {
-		return nil, fs.ErrExist
+	if size >= 0 && file.SetSize(size) != nil {
+		file.Fail(blobs.ErrNoRoom)
+		return nil
 	}
-	return &Copier{c.newElection(v, file)}, nil
+	return &Copier{c.newElection(v, file)}
 }
 
-// SetSize announces the size, so that a blob without room is refused at once.
-func (c *Copier) SetSize(size int64) error { return c.election.file.SetSize(size) }
+// Write reports whether the copy goes on.
+func (c *Copier) Write(p []byte) bool {
+	if c == nil || c.election == nil {
+		return false
+	}
+	_, err := c.election.file.Write(p)
+	if err != nil {
+		c.End(err)
+	}
+	return err == nil
+}
 
-// Write implements io.Writer.
-func (c *Copier) Write(p []byte) (int, error) { return c.election.file.Write(p) }
-
-// End stores the blob if failure is nil, and discards it otherwise.
-func (c *Copier) End(failure error) { c.election.end(failure) }
+// End stores the blob if failure is nil, and discards it otherwise. Only its first call counts.
+func (c *Copier) End(failure error) {
+	if c != nil && c.election != nil {
+		c.election.end(failure)
+		c.election = nil
+	}
+}
 
 // An election is the download of a version. It has the claims and the origin of any download.
 type election struct {

@@ -46,7 +46,7 @@ var formats = []format{
 	{re(`^pypi\.org/simple/|\n.*application/vnd\.pypi\.simple.*\n`), re(`^text/html|^application/vnd\.pypi\.simple`), re(`(href="|"url" *: *")((?:https?://[^/"\\]+)?/)[^/]`), false},
 	{re(`\n.*application/vnd\.npm\.install.*\n|\n(pnpm/|yarn/|got ).*$`), re(`json`), re(`("tarball" *: *")(https?://[^/"\\]+/)`), true},
 	{re(`^.*/config\.json\n.*\ncargo[ /]`), re(``), re(`("dl" *: *")(https?://[^/"\\]+/?)`), true},
-	{re(`^.*/index\.yaml\n.*\nHelm/`), re(``), re(`(- ["']?)(https?://[^/\s]+/)\S*\.tgz`), true},
+	{re(`^.*/index\.yaml\n.*\nHelm/`), re(``), re(`(- ["']?)((?:https?://[^/\s]+)?/)[^/\s]\S*\.tgz`), true},
 }
 
 // formatFor returns the format of the index that r asks for, or nil.

@@ -166,17 +166,6 @@ func SetCondition(request http.Header, validator string, stored http.Header) {
 	}
 }
 
-// Confirms reports whether a 304 is about the stored response. Some servers also send one for a
-// file that is older than that.
-func Confirms(notModified, stored http.Header) bool {
-	name := "Etag"
-	if stored.Get(name) == "" {
-		name = "Last-Modified"
-	}
-	value := strings.TrimPrefix(notModified.Get(name), "W/")
-	return value == "" || value == strings.TrimPrefix(stored.Get(name), "W/")
-}
-
 // Update returns the headers of a stored response after a validation.
 func Update(stored, validation http.Header) http.Header {
 	updated := stored.Clone()

@@ -58,7 +58,7 @@ type Cache struct {
 	unshared *recent.Map[blobs.Digest, struct{}]       // the latest response was of no use to others
 
 	challenged *recent.Map[challenge, struct{}]
-	cookies    *recent.Map[cookie, struct{}] // those that an origin sets on public files
+	advised    *recent.Map[string, struct{}] // hosts that the log has named
 }
 
 const maxEntries = 10_000 // of each map
@@ -70,7 +70,7 @@ func New(ctx context.Context, cfg Config) *Cache {
 		headers:    recent.NewMap[blobs.Digest, representation](maxEntries, time.Hour),
 		unshared:   recent.NewMap[blobs.Digest, struct{}](maxEntries, time.Minute),
 		challenged: recent.NewMap[challenge, struct{}](maxEntries, 24*time.Hour),
-		cookies:    recent.NewMap[cookie, struct{}](maxEntries, 24*time.Hour),
+		advised:    recent.NewMap[string, struct{}](maxEntries, 24*time.Hour),
 	}
 }
 

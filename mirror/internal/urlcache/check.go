@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"net/http"
 	"strings"
 	"time"
@@ -72,7 +71,8 @@ func (u *request) validatorFor(target string) (representation, bool) {
 		}
 		e = other
 	}
-	return e, e.hasBody() && e.canBeChecked() && !u.lost
+	// Only an entity tag can tell the bytes for two principals apart.
+	return e, e.hasBody() && e.canBeChecked() && !u.lost && (!e.borrowed || strings.HasPrefix(e.Validator, `"`))
 }
 
 // send sends the client's request, with the best validator in place of the client's. It returns
@@ -87,29 +87,15 @@ func (u *request) send() (resp *http.Response, asked *representation, err error)
 			httpcache.SetCondition(r.Header, cmp.Or(e.Validator, e.WeakTag), e.Header)
 		}
 	}
-	ctx, cancel := context.WithCancel(u.cache.ctx)
+	ctx, cancel := context.WithCancel(context.Background()) // Closing the body frees the request.
+	defer context.AfterFunc(u.cache.ctx, cancel)()
 	// If a stored response can stand in, a failure must show even if the client gives up first.
-	if pinned, _ := load(u.cache.Pinned, u.name); !u.latest().hasBody() && !pinned.hasBody() {
+	if pinned, _ := load(u.cache.Pinned, u.name); len(u.known) == 0 && !pinned.hasBody() && u.withheld == nil {
 		defer context.AfterFunc(u.Context(), cancel)()
 		ctx, q.Download = origin.WithoutBreaker(ctx), true
 	}
-	if resp, err = u.cache.Origin.Do(ctx, q); err != nil {
-		cancel()
-		return nil, nil, err
-	}
-	resp.Body = cancelingBody{resp.Body, cancel}
-	return resp, asked, nil
-}
-
-type cancelingBody struct {
-	io.Reader
-	cancel context.CancelFunc
-}
-
-// Close implements io.Closer. It interrupts a Read.
-func (b cancelingBody) Close() error {
-	b.cancel()
-	return b.Reader.(io.Closer).Close()
+	resp, err = u.cache.Origin.Do(ctx, q)
+	return resp, asked, err
 }
 
 // check asks the origin, and responds. It returns an error only if it has written nothing.
@@ -121,7 +107,7 @@ func (u *request) check() error {
 	}
 	if resp.StatusCode == http.StatusNotModified && asked != nil {
 		resp.Body.Close()
-		if httpcache.Confirms(resp.Header, asked.Header) && u.serveConfirmed(*asked, resp, sent) == nil {
+		if u.confirms(resp.Header, *asked) && u.serveConfirmed(*asked, resp, sent) == nil {
 			return nil
 		}
 		u.lost = true
@@ -134,13 +120,6 @@ func (u *request) check() error {
 	}
 	if e.Status == http.StatusPartialContent {
 		e.Status, e.Size = http.StatusOK, -1
-		if _, size, ok := origin.ContentRange(e.Header); ok {
-			e.Size = size
-		}
-		e.Header.Del("Content-Range")
-	}
-	if e.isReusable() && !u.hasCredentials {
-		u.withholdCookies(resp.Header)
 	}
 	if latest := u.latest(); latest.hasBodyOf(e) && !u.lost { // The origin ignores conditions.
 		if u.serveConfirmed(latest, resp, sent) == nil {
@@ -162,13 +141,33 @@ func (u *request) passThrough() error {
 func (u *request) checkFailed(err error, sent time.Time) error {
 	failure, responded := errors.AsType[*origin.Error](err)
 	refusesHead := u.Method == http.MethodHead && responded && failure.Status < http.StatusBadGateway && failure.Status >= http.StatusInternalServerError
+	outage := origin.Unavailable(err) && !refusesHead && !errors.Is(err, origin.ErrPrivateAddress)
 	switch {
-	case errors.Is(err, origin.ErrPrivateAddress), errors.Is(err, origin.ErrRedirected): // The client may fare better.
-		return u.passThrough()
-	case origin.Unavailable(err) && !refusesHead:
+	case outage && (len(u.known) > 0 || !errors.Is(err, origin.ErrRedirected)):
 		return err
+	case !responded, errors.Is(err, origin.ErrRedirected): // The client may fare better.
+		return u.passThrough()
 	}
 	return u.receive(failure.Response(), representation{Status: failure.Status, time: sent})
+}
+
+// confirms reports whether a 304 is about the stored response. Some servers also send one for a
+// file with an earlier date, and name that only in the response to a HEAD.
+func (u *request) confirms(notModified http.Header, stored representation) bool {
+	name := "Etag"
+	if stored.Header.Get(name) == "" {
+		name = "Last-Modified"
+	}
+	if name != "Etag" && notModified.Get(name) == "" {
+		q := u.originRequest(u.whole)
+		q.Method = http.MethodHead
+		if resp, err := u.cache.Origin.Do(u.Context(), q); err == nil {
+			resp.Body.Close()
+			notModified = resp.Header
+		}
+	}
+	value := strings.TrimPrefix(notModified.Get(name), "W/")
+	return value == "" || value == strings.TrimPrefix(stored.Header.Get(name), "W/")
 }
 
 // serveConfirmed serves a stored response that the origin has confirmed with resp.

@@ -41,7 +41,7 @@ type situation struct {
 // decide returns the next step of a request.
 func decide(s situation) action {
 	usable := s.latest.hasBody() && !s.lost && !s.latest.borrowed && !s.latest.time.After(s.now)
-	shared := s.method == http.MethodGet && isWhole(s.header) && !s.unshared && !s.lost
+	shared := s.method == http.MethodGet && isWhole(s.header) && !s.unshared && !s.lost && s.latest.Status <= http.StatusOK
 	switch {
 	case s.opaque || (s.method != http.MethodGet && s.method != http.MethodHead):
 		return passThrough

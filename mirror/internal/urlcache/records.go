@@ -91,6 +91,7 @@ func (c *Cache) store(name blobs.Digest, e representation) {
 func (u *request) remember(e representation) {
 	c := u.cache
 	if old, _ := load(c.Records, u.name); old.Status == http.StatusOK && e.Status == http.StatusOK && old.Variant+old.Target != e.Variant+e.Target {
+		old.Age, old.Lifetime = 0, 0 // expire would not find it.
 		c.store(u.replacedName(old.Variant, old.Target), old)
 	}
 	c.store(u.name, e)
@@ -99,7 +100,7 @@ func (u *request) remember(e representation) {
 	}
 	if d, err := blobs.ParseDigest(e.Digest); err == nil {
 		c.Gate.Grant(d, provenance.Grant{Origin: u.scope(), Scope: u.scope(), Principal: u.principal, Time: e.time})
-		if u.hasCredentials && httpcache.Public(e.Header) {
+		if u.hasCredentials && httpcache.MarkedPublic(e.Header) {
 			c.store(u.nameOf(publicRecord, u.anonymous, ""), e)
 		}
 	}
@@ -160,17 +161,24 @@ func (u *request) borrowable() []blobs.Digest {
 	return []blobs.Digest{u.nameOf(publicRecord, u.anonymous, ""), u.nameOf(resourceRecord, u.anonymous, "")}
 }
 
+// ownVariants returns the names that the client's variant may have, if only others are known.
+func (u *request) ownVariants() (names []blobs.Digest) {
+	if len(u.known) > 0 && u.latest().time.IsZero() {
+		for _, coding := range []string{"some", ""} {
+			variant := httpcache.Variant(u.whole, http.Header{"Vary": u.known[0].Header["Vary"], "Content-Encoding": {coding}})
+			names = append(names, u.replacedName(variant, u.known[0].Target))
+		}
+	}
+	return names
+}
+
 // recall replaces the known responses by those of this host.
 func (u *request) recall() {
 	u.known = nil
-	stored, ok := load(u.cache.Records, u.name)
-	u.add(stored, ok)
+	u.add(load(u.cache.Records, u.name))
 	u.add(u.cache.headers.Get(u.name))
-	if stored.Status == http.StatusOK && !u.selects(stored) {
-		for _, coding := range []string{"some", ""} {
-			variant := httpcache.Variant(u.whole, http.Header{"Vary": stored.Header["Vary"], "Content-Encoding": {coding}})
-			u.add(load(u.cache.Records, u.replacedName(variant, stored.Target)))
-		}
+	for _, name := range u.ownVariants() {
+		u.add(load(u.cache.Records, name))
 	}
 	for _, name := range u.borrowable() {
 		e, ok := load(u.cache.Records, name)
@@ -195,6 +203,9 @@ func (u *request) learner(borrowed bool) func(peer.AddrInfo, []byte) bool {
 func (u *request) askPeers() {
 	u.askedPeers = true
 	u.cache.Blobs.Consult(u.Context(), u.name, RecordKind, u.learner(false))
+	for _, name := range u.ownVariants() {
+		u.cache.Blobs.Consult(u.Context(), name, RecordKind, u.learner(false))
+	}
 	for _, name := range u.borrowable() {
 		u.cache.Blobs.Consult(u.Context(), name, RecordKind, u.learner(true))
 	}

@@ -2,7 +2,6 @@ package urlcache
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"io"
 	"net/http"
@@ -65,17 +64,19 @@ func (u *request) receive(resp *http.Response, e representation) error {
 	if e.Status == 0 || (e.Status == http.StatusOK && !e.isReusable()) {
 		c.unshared.Put(u.name, struct{}{})
 	}
+	if !u.hasCredentials && (e.isReusable() || e.Status == http.StatusNotFound) {
+		resp.Header.Del("Set-Cookie") // A client that returns it has a credential, and so a cache of its own.
+	}
 	if e.Status != http.StatusOK {
 		u.note(e)
 		u.endTurn()
 		return u.stream(resp, nil)
 	}
-	e.volatile = true
-	c.headers.Put(u.name, e)
-	if !e.isReusable() {
-		u.endTurn()
+	partial := resp.StatusCode != http.StatusOK || u.Method != http.MethodGet
+	if e.volatile = true; !partial || u.latest().hasBody() { // It has replaced that one.
+		c.headers.Put(u.name, e)
 	}
-	if resp.StatusCode != http.StatusOK || u.Method != http.MethodGet {
+	if partial {
 		return u.stream(resp, nil)
 	}
 	if status, _ := httpcache.Evaluate(u.Request.Request, e.Header, e.Validator); status != http.StatusOK {
@@ -98,9 +99,10 @@ func (u *request) receive(resp *http.Response, e representation) error {
 	var copier *cache.Copier
 	// If only the end of the connection ends the body, a crash would look the same.
 	if resp.ContentLength >= 0 || resp.ProtoMajor > 1 || len(resp.TransferEncoding) > 0 {
-		v := cache.Version{Done: func(d blobs.Digest, size int64) { u.downloaded(e, d, size) }}
-		rand.Read(v.Name[:])
-		copier, _ = c.Blobs.BeginCopy(u.Context(), v) // Without one, the response only passes through.
+		copier = c.Blobs.BeginCopy(resp.ContentLength, func(d blobs.Digest, size int64) { u.downloaded(e, d, size) })
+	}
+	if copier == nil || !e.isReusable() {
+		u.endTurn()
 	}
 	return u.stream(resp, copier)
 }
@@ -108,17 +110,15 @@ func (u *request) receive(resp *http.Response, e representation) error {
 // stream passes a response to the client, and to copier unless that is nil. It stores the blob
 // before it sends the last bytes.
 func (u *request) stream(resp *http.Response, copier *cache.Copier) error {
-	tee, why := &tee{copier, u.endTurn}, relayed
-	defer tee.end(errNotStored)
+	why := relayed
+	defer copier.End(errNotStored)
 	defer resp.Body.Close()
 	defer context.AfterFunc(u.Context(), func() { resp.Body.Close() })()
 	if handled, err := u.explainRefusal(resp.StatusCode); handled {
 		return err
 	}
-	if copier == nil {
-		u.endTurn()
-	} else if why = missed; resp.ContentLength >= 0 {
-		tee.fail(copier.SetSize(resp.ContentLength))
+	if copier != nil {
+		why = missed
 	}
 	u.setHeader(httpcache.EndToEnd(resp.Header), why)
 	u.w.WriteHeader(resp.StatusCode)
@@ -132,8 +132,9 @@ func (u *request) stream(resp *http.Response, copier *cache.Copier) error {
 		total += int64(n)
 		u.cache.OriginBytes.Add(float64(n))
 		u.cache.Blobs.CountServed(u.Request.Request, int64(n))
-		if tee.write(buf[:n]); err == io.EOF || total == resp.ContentLength {
-			tee.end(nil)
+		if !copier.Write(buf[:n]) || err == io.EOF || total == resp.ContentLength {
+			copier.End(nil)
+			u.endTurn()
 		}
 		if _, gone := u.w.Write(buf[:n]); err == io.EOF || gone != nil || u.Context().Err() != nil {
 			return nil
@@ -142,32 +143,5 @@ func (u *request) stream(resp *http.Response, copier *cache.Copier) error {
 			panic(http.ErrAbortHandler) // or the client would take a part for the whole
 		}
 		_ = flusher.Flush() // as above
-	}
-}
-
-// A tee copies a response into the cache until that fails. The client is not affected.
-type tee struct {
-	copier *cache.Copier
-	ended  func()
-}
-
-func (t *tee) write(p []byte) {
-	if t.copier != nil {
-		_, err := t.copier.Write(p)
-		t.fail(err)
-	}
-}
-
-func (t *tee) fail(err error) {
-	if err != nil {
-		t.end(err)
-	}
-}
-
-func (t *tee) end(failure error) {
-	if t.copier != nil {
-		t.copier.End(failure)
-		t.copier = nil
-		t.ended()
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"regexp"
-	"strings"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
@@ -101,7 +100,11 @@ func (u *request) explainRefusal(status int) (_ bool, err error) {
 	case status == http.StatusUnauthorized:
 		return true, errChallenged
 	case status == http.StatusForbidden || status == http.StatusNotFound:
-		advice := "your password was not sent, because " + u.Target.Host + " has not asked for it; if it needs it, start the daemon with --mirror-private-origin " + u.Target.Host
+		advice := "the password was not sent, because " + u.Target.Host + " has not asked for it; if it is a private server, start the daemon with --mirror-private-origin " + u.Target.Host
+		if !u.cache.advised.Has(u.Target.Host) { // A client may turn to a public package of the same name.
+			u.cache.advised.Put(u.Target.Host, struct{}{})
+			u.cache.log.Warnw("a client's request has failed, and "+advice, "status", status)
+		}
 		u.w.Header().Set("Npm-Notice", advice) // npm prints this header, and not the body.
 		http.Error(u.w, "tapestry mirror: "+http.StatusText(status)+"; "+advice, status)
 		return true, nil
@@ -115,7 +118,6 @@ var impersonal = regexp.MustCompile(`^(Accept(-Charset|-Encoding|-Language)?|Cac
 
 // newRequest derives the client's principal. Any header that may be a credential is part of it.
 func (c *Cache) newRequest(w http.ResponseWriter, r Request) (u *request, err error) {
-	c.dropPublicCookies(r)
 	u = &request{Request: r, cache: c, w: w, whole: httpcache.Unconditional(r.Header), arrived: time.Now()}
 	if u.client, err = c.Gate.Identify(r.Context(), r.Target.Host, r.Header.Get("Authorization")); err != nil {
 		return nil, err
@@ -141,32 +143,4 @@ func (c *Cache) newRequest(w http.ResponseWriter, r Request) (u *request, err er
 
 func (u *request) scope() string {
 	return u.Target.Scheme + "://" + u.Target.Host + u.Target.EscapedPath()
-}
-
-// A client that returns a cookie has a credential, and so a cache of its own. An anonymous one
-// therefore gets no cookie with a file that others can use.
-
-type cookie struct{ host, name string }
-
-// withholdCookies removes the cookies from such a response. Those of a public one are no
-// credentials, whichever other response sets them.
-func (u *request) withholdCookies(response http.Header) {
-	for _, line := range response.Values("Set-Cookie") {
-		if name, _, _ := strings.Cut(line, "="); httpcache.MarkedPublic(response) {
-			u.cache.cookies.Put(cookie{u.Target.Host, name}, struct{}{})
-		}
-	}
-	response.Del("Set-Cookie")
-}
-
-func (c *Cache) dropPublicCookies(r Request) {
-	var kept []string
-	for pair := range strings.SplitSeq(strings.Join(r.Header.Values("Cookie"), "; "), "; ") {
-		if name, _, _ := strings.Cut(pair, "="); pair != "" && !c.cookies.Has(cookie{r.Target.Host, name}) {
-			kept = append(kept, pair)
-		}
-	}
-	if r.Header.Del("Cookie"); len(kept) > 0 {
-		r.Header.Set("Cookie", strings.Join(kept, "; "))
-	}
 }

@@ -1,0 +1,139 @@
+package mirror_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror"
+)
+
+// A habit is an origin that the type web cannot play.
+type habit http.HandlerFunc
+
+func (h habit) RoundTrip(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	w.Header().Set("Date", time.Now().UTC().Format(http.TimeFormat))
+	h(w, r)
+	resp := w.Result()
+	resp.Request = r
+	return resp, r.Context().Err()
+}
+
+func (h habit) cluster(t *testing.T, count int) []*machine {
+	return webCluster(t, count, nil, func(cfg *mirror.Config) { cfg.Transport = h })
+}
+
+// expectText fetches /f a second from now.
+func (m *machine) expectText(t *testing.T, header http.Header, want string) {
+	t.Helper()
+	time.Sleep(time.Second) // bubble: that of the test
+	checkBody(t, want, m.fetch("GET", "/f", header), []byte(want))
+}
+
+// Go's server sends a 304 for an earlier date too. Python's does so without naming the date.
+func TestURLIsRolledBack(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		modified, text := time.Now().Add(-time.Hour), "broken"
+		m := habit(func(w http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("If-Modified-Since") != "" {
+				w.WriteHeader(http.StatusNotModified)
+				return
+			}
+			http.ServeContent(w, r, "f", modified, strings.NewReader(text))
+		}).cluster(t, 1)[0]
+		m.expectText(t, nil, text)
+		modified, text = modified.Add(-time.Hour), "restored"
+		m.expectText(t, nil, text)
+	})
+}
+
+func TestURLDateDoesNotTellClientsApart(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		modified := time.Now().Add(-time.Hour)
+		m := habit(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Cache-Control", "public, must-revalidate")
+			http.ServeContent(w, r, "f", modified, strings.NewReader("for "+r.Header.Get("Token")))
+		}).cluster(t, 1)[0]
+		for _, name := range []string{"a", "bb"} {
+			m.expectText(t, http.Header{"Token": {name}}, "for "+name)
+		}
+	})
+}
+
+func TestURLOutlastsTargetOfRedirect(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		status := http.StatusOK
+		m := habit(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Host == "files.example" {
+				http.Redirect(w, r, "https://cdn.example/f", http.StatusFound)
+			} else if w.Header().Set("Content-Length", "4"); status == http.StatusOK {
+				w.Header().Set("Content-Type", "text/plain")
+				w.Write([]byte("text"))
+			} else {
+				w.WriteHeader(status)
+			}
+		}).cluster(t, 1)[0]
+		m.expectText(t, nil, "text")
+		status = http.StatusServiceUnavailable
+		m.expectText(t, nil, "text")
+	})
+}
+
+func TestURLVariants(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		version, down := "1", false
+		all := habit(func(w http.ResponseWriter, r *http.Request) {
+			switch text := r.Header.Get("Accept") + version; {
+			case down:
+				w.WriteHeader(http.StatusServiceUnavailable)
+			case r.Method == http.MethodPost:
+				version = "2"
+			default:
+				w.Header().Set("Vary", "Accept")
+				w.Header().Set("Cache-Control", "max-age=600")
+				http.ServeContent(w, r, "f", time.Time{}, strings.NewReader(text))
+			}
+		}).cluster(t, 2)
+		a, b := http.Header{"Accept": {"a"}}, http.Header{"Accept": {"b"}}
+		all[0].expectText(t, a, "a1")
+		all[0].expectText(t, b, "b1")
+		all[0].fetch("POST", "/f", nil)
+		all[0].expectText(t, b, "b2")
+		all[0].expectText(t, a, "a2")
+		down = true
+		all[1].expectText(t, b, "b2")
+		all[1].expectText(t, a, "a2")
+	})
+}
+
+// What the mirror cannot serve costs one request each, and the clients do not wait for each other.
+func TestURLThatIsNotCached(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newWeb()
+		origin.latency = 200 * time.Millisecond
+		origin.add("/f", webFile{size: 1 << 20, validator: "etag"})
+		m := webCluster(t, 1, origin)[0]
+		const count = 10
+		var clients sync.WaitGroup
+		began := time.Now()
+		for range count {
+			clients.Go(func() { m.fetch("GET", "/missing", nil) })
+		}
+		clients.Wait()
+		took := time.Since(began)
+		for range count {
+			m.fetch("GET", "/f", http.Header{"Range": {"bytes=5-9"}})
+		}
+		if took > 3*origin.latency || len(origin.requests) != 2*count {
+			t.Errorf("%d requests; the missing file took %v", len(origin.requests), took)
+		}
+		origin.latency, began = time.Hour, time.Now()
+		if got := m.fetch("GET", "/missing", nil); got.Code != http.StatusNotFound || time.Since(began) > time.Minute {
+			t.Errorf("while the origin hangs: %d after %v", got.Code, time.Since(began))
+		}
+	})
+}
