@@ -31,7 +31,7 @@ func timeouts(h *wire.ServersHeader) (handler, backlog time.Duration) {
 	return min(milliseconds(h.TimeoutMs), MaxSendTime), lifetime(h)
 }
 
-// isBehind waits until the message has had its turn, or ctx is done, or the sender should stop
+// isBehind waits until the message is next in line, or ctx is done, or the sender should stop
 // waiting for it. It reports the last. That costs the given credit.
 func (t *turn) isBehind(ctx context.Context, cost int) (behind bool) {
 	t.Lock()
@@ -41,7 +41,8 @@ func (t *turn) isBehind(ctx context.Context, cost int) (behind bool) {
 		case !t.waiting.has(t.header.Seq):
 		case len(t.absent()) > 0:
 			behind = true
-		case t.isQueued() && t.credit >= cost:
+		case !t.isQueued():
+		case t.credit >= cost:
 			behind, t.credit = true, t.credit-cost
 		default:
 			return time.Hour, t.changed

@@ -9,8 +9,7 @@ import (
 )
 
 const (
-	// maxConcurrentSends is the number of servers, and that of subtrees, that one call contacts
-	// concurrently.
+	// maxConcurrentSends is the number of servers, or of subtrees, that one call contacts at once.
 	maxConcurrentSends = 64
 	// maxSends limits the messages in flight of all calls. The overlay would refuse a few hundred
 	// more, so an overload makes calls wait, and causes no retries.

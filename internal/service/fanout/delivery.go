@@ -174,8 +174,8 @@ func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
 			continue
 		}
 		m := d.copyFor(to)
-		toServers.start(ctx, func(ctx context.Context) {
-			answer, err := d.sendToServer(ctx, id, m)
+		toServers.start(ctx, func(context.Context) {
+			answer, err := d.sendToServer(ctx, id, m, timeout)
 			locked(func() {
 				if to.maybeAt.IsZero() && mayHaveArrived(answer, err) {
 					to.maybeAt = began

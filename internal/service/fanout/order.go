@@ -238,15 +238,14 @@ func (t *turn) untilTurn() (wait time.Duration, _ <-chan struct{}) {
 	return min(wait, limit-time.Since(t.arrived)), t.changed
 }
 
-// start waits until the handlers of the predecessors have started. The caller must then call the
-// handler, and pass(true).
-func (t *turn) start(ctx context.Context) {
+// start waits until the predecessors' handlers have started. Its timer calls pass for this one.
+func (t *turn) start(ctx context.Context) *time.Timer {
 	t.Lock()
 	defer t.Unlock()
 	t.sleep(ctx, func() (time.Duration, <-chan struct{}) {
 		return time.Hour * time.Duration(len(t.starting.intersect(t.before))), t.changed
 	})
-	time.AfterFunc(headStart, func() { t.pass(false) })
+	return time.AfterFunc(headStart, func() { t.pass(false) })
 }
 
 // pass records that the handler has started, or has ended.

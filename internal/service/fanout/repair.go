@@ -158,7 +158,7 @@ func (s *Service) resend(ks *keptStream, id idspace.ID, b *backlog, seq uint64) 
 	m.Repair, m.Subscribed = true, subscribed
 	ctx, cancel := context.WithTimeout(s.group.Context(), minRoundTimeout)
 	defer cancel()
-	answer, err := s.node.sendToServer(ctx, id, m)
+	answer, err := s.node.sendToServer(ctx, id, m, minRoundTimeout)
 	if ok = isPermanent(err) || (err == nil && !isEmpty(answer)); ok {
 		s.unresponsive.Remove(id)
 	}

@@ -3,6 +3,7 @@ package fanout
 import (
 	"context"
 	"errors"
+	"time"
 
 	"golang.org/x/sync/semaphore"
 
@@ -33,11 +34,12 @@ type sender struct {
 	sends *semaphore.Weighted // see maxSends
 }
 
-// sendToServer waits while this node is congested. A further round would also query the roots.
-func (s sender) sendToServer(ctx context.Context, to idspace.ID, m *wire.ServersMessage) (*wire.ServersAnswer, error) {
-	d, err := s.SendTo(ctx, to, app, wire.Pack(m))
-	for errors.Is(err, overlay.ErrBusy) && !errors.Is(err, overlay.ErrPeerBusy) && job.Sleep(ctx, job.Jitter(minRoundTimeout/4)) {
-		d, err = s.SendTo(ctx, to, app, wire.Pack(m))
+// sendToServer waits for the answer for timeout, but before that while this node is congested.
+func (s sender) sendToServer(ctx context.Context, to idspace.ID, m *wire.ServersMessage, timeout time.Duration) (*wire.ServersAnswer, error) {
+	attempt, cancel := context.WithTimeout(ctx, timeout)
+	d, err := s.SendTo(attempt, to, app, wire.Pack(m))
+	if cancel(); errors.Is(err, overlay.ErrBusy) && !errors.Is(err, overlay.ErrPeerBusy) && job.Sleep(ctx, job.Jitter(minRoundTimeout/4)) {
+		return s.sendToServer(ctx, to, m, timeout)
 	}
 	if err != nil {
 		return nil, err
@@ -66,7 +68,7 @@ func (s sender) sendToSubtree(ctx context.Context, subtree *wire.Unanswered, m *
 	}
 	// A multicast cannot reach a node that is cut off from its parent, but a unicast is relayed.
 	if to.Digits == idspace.Hex.Digits() {
-		switch answer, err := s.sendToServer(ctx, to.ID, m); {
+		switch answer, err := s.sendToServer(ctx, to.ID, m, maxRoundTimeout); {
 		case err == nil:
 			return subtreeResult{answer: answer}, nil
 		case errors.Is(err, overlay.ErrNoHandler):

@@ -150,7 +150,7 @@ func (s *Service) runHandler(in overlay.Inbound, key messageKey, expires minute,
 	}
 	s.inbox.put(s.group.Context(), storeKey(expires, keyOf(in.From, in.ID)), nil)
 	if t != nil {
-		t.start(s.group.Context())
+		defer t.start(s.group.Context()).Stop()
 	}
 	ctx, cancel := context.WithTimeoutCause(s.group.Context(), handlerTimeout, errHandlerTimeout)
 	defer cancel()
