@@ -227,7 +227,7 @@ func (h *urlHistory) outage() {
 	f := *h.origin.files[q.uri]
 	status := h.latest[q.key(&f)].status
 	storable := !strings.Contains(f.cacheControl, "no-store") && !strings.Contains(f.cacheControl, "private")
-	personal := f.cookie && (f.validator != "etag" || f.compresses) && !strings.Contains(f.cacheControl, "public")
+	personal := f.cookie && f.validator != "etag" && !strings.Contains(f.cacheControl, "public")
 	if h.private && !strings.Contains(f.cacheControl, "max-age") {
 		q.machine = h.rng.IntN(len(h.machines))
 	}

@@ -64,9 +64,10 @@ func EndToEnd(h http.Header) http.Header {
 }
 
 // Storable reports whether a shared cache may store a response. One that sets a cookie is taken for
-// personal, unless it says otherwise or has a validator.
+// personal, unless it is public, or has a lifetime or a validator.
 func Storable(response http.Header) bool {
-	personal := response.Get("Set-Cookie") != "" && !MarkedPublic(response) && Validator(response) == ""
+	_, lifetime := Freshness(response)
+	personal := response.Get("Set-Cookie") != "" && !MarkedPublic(response) && lifetime == 0 && Validator(response)+WeakTag(response) == ""
 	endless := strings.HasPrefix(response.Get("Content-Type"), "text/event-stream")
 	return !personal && !endless && !hasDirective(response, "no-store", "private") && !slices.Contains(list(response, "Vary"), "*")
 }

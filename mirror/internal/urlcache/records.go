@@ -200,13 +200,22 @@ func (u *request) learner(borrowed bool) func(peer.AddrInfo, []byte) bool {
 	}
 }
 
+// askPeers waits longer after a failure, when the peers are the only source.
 func (u *request) askPeers() {
+	ask := func(borrowed bool, names ...blobs.Digest) {
+		for _, name := range names {
+			learn := u.learner(borrowed)
+			if u.failure == nil {
+				u.cache.Blobs.Consult(u.Context(), name, RecordKind, learn)
+				continue
+			}
+			for _, record := range u.cache.Blobs.AskPeers(u.Context(), name, RecordKind) {
+				learn(peer.AddrInfo{}, record)
+			}
+		}
+	}
 	u.askedPeers = true
-	u.cache.Blobs.Consult(u.Context(), u.name, RecordKind, u.learner(false))
-	for _, name := range u.ownVariants() {
-		u.cache.Blobs.Consult(u.Context(), name, RecordKind, u.learner(false))
-	}
-	for _, name := range u.borrowable() {
-		u.cache.Blobs.Consult(u.Context(), name, RecordKind, u.learner(true))
-	}
+	ask(false, u.name)
+	ask(false, u.ownVariants()...)
+	ask(true, u.borrowable()...)
 }

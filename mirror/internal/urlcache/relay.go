@@ -87,13 +87,11 @@ func (u *request) receive(resp *http.Response, e representation) error {
 		from := &source{request: u, version: e}
 		from.begun.Store(resp)
 		err := u.serveVersion(e, from)
-		if resp = from.begun.Swap(nil); resp == nil && err != nil {
+		switch resp = from.begun.Swap(nil); {
+		case err == nil:
+			return nil
+		case resp == nil:
 			return u.passThrough()
-		} else if resp == nil {
-			return nil
-		} else if err == nil {
-			resp.Body.Close()
-			return nil
 		}
 	}
 	var copier *cache.Copier

@@ -70,7 +70,11 @@ func (u *request) findBody(e representation) error {
 func (u *request) serveVersion(e representation, from *source) error {
 	c, name, asked := u.cache, u.versionName(e), time.Now()
 	v := cache.Version{
-		Name: name, Size: e.Size, Origin: from, OriginID: u.Target.Host, Kind: RecordKind, Begun: u.endTurn,
+		Name: name, Size: e.Size, Origin: from, OriginID: u.Target.Host, Kind: RecordKind,
+		Begun: func() {
+			from.discard()
+			u.endTurn()
+		},
 		Known: func() bool {
 			record, _ := load(c.Records, name)
 			return record.hasBodyOf(e)
@@ -95,8 +99,10 @@ func (u *request) serveVersion(e representation, from *source) error {
 		return c.Blobs.ServeVersion(u.w, r, v)
 	})
 	if record, _ := load(c.Records, name); errors.Is(err, cache.ErrKnown) && record.hasBodyOf(e) {
-		e.Digest = record.Digest
-		return u.serveKnown(e, check)
+		if e.Digest = record.Digest; u.findBody(e) == nil {
+			from.discard()
+			return u.serveKnown(e, check)
+		}
 	}
 	return err
 }
@@ -193,12 +199,13 @@ func (u *request) serveStale() bool {
 	c := u.cache
 	if u.withheld != nil { // The origin may have asked another host, or an earlier run.
 		if full, err := c.newRequest(u.w, *u.withheld); err == nil {
+			full.failure = u.failure
 			if full.recall(); full.serveStale() {
 				return true
 			}
 		}
 	}
-	if c.Private && !u.askedPeers {
+	if c.Private && (!u.askedPeers || u.latest().Digest == "") {
 		u.askPeers()
 	}
 	pinned, _ := load(c.Pinned, u.name)
@@ -216,7 +223,7 @@ func (u *request) serveStale() bool {
 			return false
 		case httpcache.MustRevalidate(e.Header) && !e.isFresh() && !c.Offline, outdated && u.Header.Get("Range") != "":
 			return false
-		case (e.Status != http.StatusOK || u.findBody(e) == nil) && u.serve(e, stale) == nil:
+		case u.serve(e, stale) == nil:
 			c.Gate.NoteStale(u.Target.Host, u.scope(), e.time)
 			return true
 		default:
@@ -234,6 +241,14 @@ type source struct {
 	request *request
 	version representation
 	begun   atomic.Pointer[http.Response] // that of the check, until its body is taken
+}
+
+// discard closes the response of the check, if the body comes from elsewhere. Otherwise the origin
+// would fill the socket's buffers.
+func (s *source) discard() {
+	if unused := s.begun.Swap(nil); unused != nil {
+		unused.Body.Close()
+	}
 }
 
 // Open implements cache.Origin.
