@@ -27,7 +27,6 @@ var (
 	system      = flag.String("system", "tapestry", "tapestry or nats")
 	name        = flag.String("name", "", "first column of the output")
 	subscribers = flag.Int("subscribers", 50, "number of subscribers")
-	begin       = flag.Int64("begin", 0, "Unix time of the first call, so that several processes can run side by side")
 	duration    = flag.Duration("duration", 5*time.Second, "time for each number of callers")
 )
 
@@ -44,8 +43,7 @@ func BenchmarkTopic(b *testing.B) {
 	}
 	send := start()
 	fmt.Printf("| %s |", *name)
-	for i, callers := range []int{1, 4, 16, 64, 256} {
-		time.Sleep(time.Until(time.Unix(*begin, 0).Add(time.Duration(i) * (*duration + time.Second)))) // realtime: a benchmark
+	for _, callers := range []int{1, 4, 16, 64, 256} {
 		rate, failed := measure(send, callers)
 		if fmt.Printf(" %.0f", rate); failed > 0 {
 			fmt.Printf(" (%d failed)", failed)
