@@ -82,8 +82,7 @@ type unresponsiveSet struct {
 	lru.Cache[idspace.ID, time.Time]
 }
 
-// unresponsiveTTL is how long a server stays in the set. By then the roots have dropped a dead
-// server.
+// unresponsiveTTL is how long a server stays in the set. By then the roots have dropped a dead one.
 const unresponsiveTTL = 2 * time.Minute
 
 func (s unresponsiveSet) has(id idspace.ID) bool {
