@@ -101,7 +101,7 @@
 //
 // # Compatibility
 //
-// Programs written against releases 0.1.0 to 0.8.0 keep working, their data opens, and their nodes
+// Programs written against releases 0.1.0 to 0.9.0 keep working, their data opens, and their nodes
 // share an overlay with this release; CHANGELOG.md lists the upgrade steps. Nodes speak the libp2p
 // protocol /tapestry/NETWORK/1.0.0, and docs/protocol.md specifies how they negotiate versions and
 // features. The JSON encoding of [Status] only gains fields.

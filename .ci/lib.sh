@@ -4,7 +4,7 @@
 # The released commits, oldest first. Their protocol and state formats stay supported
 # (docs/protocol.md §9).
 # shellcheck disable=SC2034 # used by callers
-releases=(925132a eaa536a1 ba19e893 527e144b 32bcb0de 69c3e0c7 44b4c47a 2ceba224)
+releases=(925132a eaa536a1 ba19e893 527e144b 32bcb0de 69c3e0c7 44b4c47a 2ceba224 279bfde8)
 
 # Exit status of a check that could not run. The step runner reports it as skipped.
 skipped=77
