@@ -2,8 +2,9 @@
 //
 // One function decides each step of a request (decide.go). The request first looks for a fresh
 // response here and at peers (records.go). Otherwise one client of one host asks the origin with a
-// conditional GET (check.go), and the others use its result (serve.go). What cannot be cached
-// passes through (relay.go).
+// conditional GET (check.go) and stores the response (receive.go), and the others use its result
+// (serve.go). What cannot be cached passes through (relay.go). If the origin fails, a stored
+// response may stand in (outage.go).
 package urlcache
 
 import (
@@ -89,15 +90,16 @@ func (u *request) run() error {
 	defer u.endTurn()
 	u.recall()
 	for u.Context().Err() == nil {
-		var err error
 		latest := u.latest()
-		switch next := decide(u.situation(latest)); next {
+		next := decide(u.situation(latest))
+		switch next {
 		case passThrough:
 			return u.relay()
 		case serveFresh, serveChecked:
-			if u.lost = u.serveKnown(latest, next) != nil; !u.lost {
+			if err := u.serveKnown(latest, next); err == nil {
 				return nil
 			}
+			u.lost = true
 		case awaitTurn:
 			u.awaitTurn()
 		case askPeers:
@@ -105,12 +107,14 @@ func (u *request) run() error {
 		case awaitElected:
 			u.awaitElected()
 		case check:
-			if err = u.check(); !origin.Unavailable(err) || err == errChallenged {
+			err := u.check()
+			if !origin.Unavailable(err) || err == errChallenged {
 				return err
 			}
 			u.failure = err
 		case serveStale:
-			if u.endTurn(); u.serveStale() {
+			u.endTurn()
+			if u.serveStale() {
 				return nil
 			}
 			return u.failure

@@ -182,7 +182,8 @@ func (u *request) serveConfirmed(old representation, resp *http.Response, sent t
 	if u.hasCredentials {
 		u.CopyHeader(u.w.Header(), http.Header{"Set-Cookie": resp.Header["Set-Cookie"]})
 	}
-	if e.volatile = e.Digest == ""; e.volatile {
+	if e.Digest == "" {
+		e.volatile = true
 		u.cache.headers.Put(u.name, e)
 	}
 	return u.serveKnown(e, check)

@@ -144,9 +144,13 @@ func (u *request) add(e representation, ok bool) {
 // in for none.
 func (u *request) latest() (latest representation) {
 	for _, e := range u.known {
-		if applies := e.Status != http.StatusOK || u.selects(e); applies && !e.borrowed {
+		if e.Status == http.StatusOK && !u.selects(e) {
+			continue
+		}
+		if !e.borrowed {
 			return e
-		} else if applies && !latest.borrowed {
+		}
+		if !latest.borrowed {
 			latest = e
 		}
 	}

@@ -77,7 +77,7 @@ func (u *request) selects(e representation) bool {
 
 func (e representation) ageAt(t time.Time) time.Duration { return e.Age + t.Sub(e.time) }
 
-func (e representation) isFresh() bool { return e.ageAt(time.Now()) < e.Lifetime }
+func (e representation) isFreshAt(t time.Time) bool { return e.ageAt(t) < e.Lifetime }
 
 // isResumable reports whether hosts can download e in parts, from each other and from the origin.
 func (e representation) isResumable() bool { return e.Validator != "" && e.Size >= 0 }

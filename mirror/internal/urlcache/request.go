@@ -71,11 +71,13 @@ func (c *Cache) Serve(w http.ResponseWriter, r Request) error {
 		anonymous := r
 		anonymous.Request = r.Clone(r.Context())
 		anonymous.Header.Del("Authorization")
-		anonymous.Body, r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body), r.Body)), io.NopCloser(bytes.NewReader(body))
+		anonymous.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body), r.Body))
+		r.Body = io.NopCloser(bytes.NewReader(body))
 		if err := c.serve(w, anonymous, &r); err != errChallenged {
 			return err
 		}
-		if c.challenged.Put(asked, struct{}{}); len(body) == maxReplay {
+		c.challenged.Put(asked, struct{}{})
+		if len(body) == maxReplay {
 			http.Error(w, "tapestry mirror: the origin has asked for your password only now; repeat the request", http.StatusServiceUnavailable)
 			return nil
 		}
@@ -130,13 +132,15 @@ func (c *Cache) newRequest(w http.ResponseWriter, r Request) (u *request, err er
 		}
 	}
 	with := func(p provenance.Principal, more string) provenance.Principal {
-		if more += r.Target.RawQuery; more == "" {
+		more += r.Target.RawQuery
+		if more == "" {
 			return p
 		}
 		return provenance.Principal(responses.Key{Body: more}.For(string(p)).Digest.String())
 	}
 	u.hasCredentials = len(others) > 0 || u.client != everyone
-	u.principal, u.anonymous = with(u.client, httpcache.Hash(u.whole, others)), with(everyone, "")
+	u.principal = with(u.client, httpcache.Hash(u.whole, others))
+	u.anonymous = with(everyone, "")
 	u.name = u.nameOf(resourceRecord, u.principal, "")
 	return u, nil
 }

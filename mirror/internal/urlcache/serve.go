@@ -3,19 +3,14 @@ package urlcache
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"maps"
 	"net/http"
-	"slices"
 	"strconv"
-	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/httpcache"
-	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
@@ -99,7 +94,8 @@ func (u *request) serveVersion(e representation, from *source) error {
 		return c.Blobs.ServeVersion(u.w, r, v)
 	})
 	if record, _ := load(c.Records, name); errors.Is(err, cache.ErrKnown) && record.hasBodyOf(e) {
-		if e.Digest = record.Digest; u.findBody(e) == nil {
+		e.Digest = record.Digest
+		if u.findBody(e) == nil {
 			from.discard()
 			return u.serveKnown(e, check)
 		}
@@ -191,90 +187,4 @@ func (u *request) setHeader(from http.Header, why basis) {
 		status += `; detail="open overlay: not shared with other hosts"`
 	}
 	h.Add("Cache-Status", status)
-}
-
-// serveStale serves what is stored in place of an origin that has failed, and reports whether it
-// has. That is the latest response whose body some host has, or else a pinned one.
-func (u *request) serveStale() bool {
-	c := u.cache
-	if u.withheld != nil { // The origin may have asked another host, or an earlier run.
-		if full, err := c.newRequest(u.w, *u.withheld); err == nil {
-			full.failure = u.failure
-			if full.recall(); full.serveStale() {
-				return true
-			}
-		}
-	}
-	if c.Private && (!u.askedPeers || u.latest().Digest == "") {
-		u.askPeers()
-	}
-	pinned, _ := load(c.Pinned, u.name)
-	if u.hasCredentials {
-		pinned, _ = load(c.Pinned, u.nameOf(resourceRecord, u.anonymous, ""))
-	}
-	hasOwn := slices.ContainsFunc(u.known, func(e representation) bool { return !e.borrowed })
-	outdated := false // a later version exists, which a range would continue
-	for i, e := range append(u.known, pinned) {
-		expired := i < len(u.known) && time.Since(e.time) > c.TTL && !e.isFresh()
-		switch {
-		case e.Status == http.StatusOK && (!u.selects(e) || expired || (e.borrowed && (e.Credentialed || hasOwn))):
-		case e.Status != http.StatusOK && (e.volatile || outdated):
-		case e.Status == 0, u.withheld != nil && e.Status == http.StatusUnauthorized:
-			return false
-		case httpcache.MustRevalidate(e.Header) && !e.isFresh() && !c.Offline, outdated && u.Header.Get("Range") != "":
-			return false
-		case u.serve(e, stale) == nil:
-			c.Gate.NoteStale(u.Target.Host, u.scope(), e.time)
-			return true
-		default:
-			outdated = true
-		}
-	}
-	return false
-}
-
-// errReplaced reports that the origin no longer has the version that a check has named.
-var errReplaced = fmt.Errorf("the file has changed at its origin: %w", origin.ErrNotContent)
-
-// A source implements cache.Origin for one version.
-type source struct {
-	request *request
-	version representation
-	begun   atomic.Pointer[http.Response] // that of the check, until its body is taken
-}
-
-// discard closes the response of the check, if the body comes from elsewhere. Otherwise the origin
-// would fill the socket's buffers.
-func (s *source) discard() {
-	if unused := s.begun.Swap(nil); unused != nil {
-		unused.Body.Close()
-	}
-}
-
-// Open implements cache.Origin.
-func (s *source) Open(ctx context.Context, from, to int64) (io.ReadCloser, int64, error) {
-	q := s.request.originRequest(s.request.whole.Clone())
-	if s.version.Header.Get("Content-Encoding") == "" {
-		q.Header.Del("Accept-Encoding")
-	}
-	if from == 0 {
-		q.Begun = s.begun.Swap(nil)
-	}
-	q.Verify = func(resp *http.Response) error {
-		if s.request.describe(resp, time.Now()).identity() != s.version.identity() {
-			return errReplaced
-		}
-		return nil
-	}
-	d, err := s.request.cache.Origin.Open(ctx, q, from, to, s.version.Size)
-	switch {
-	case origin.Unavailable(err):
-		return nil, 0, fmt.Errorf("%w: %w", cache.ErrUnavailable, err)
-	case err != nil:
-		return nil, 0, err
-	case d.Size != s.version.Size:
-		d.Close()
-		return nil, 0, errReplaced
-	}
-	return d, d.Size, nil
 }

@@ -1,0 +1,93 @@
+package urlcache
+
+import (
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror/internal/httpcache"
+)
+
+// An outage is what a request knows when its origin has failed.
+type outage struct {
+	known  []representation // the latest first
+	pinned representation
+
+	header   http.Header // the client's, without ranges and preconditions
+	ranged   bool
+	withheld bool // the client has a password, which the origin has not seen
+
+	now     time.Time
+	ttl     time.Duration
+	offline bool
+}
+
+// standIns returns the responses that the client may get in place of the origin's, the best first.
+// Each of the others is for the case that no host has the bodies of those before it.
+func standIns(o outage) (allowed []representation) {
+	for _, e := range append(o.current(), o.pinned) {
+		outdated := len(allowed) > 0
+		switch {
+		case e.Status == http.StatusOK && e.Variant != httpcache.Variant(o.header, e.Header):
+			continue
+		case e.Status != http.StatusOK && (e.volatile || outdated):
+			continue
+		case e.Status == 0: // The origin has forbidden to store a later response.
+			return allowed
+		case e.Status == http.StatusUnauthorized && o.withheld: // It might have accepted the password.
+			return allowed
+		case httpcache.MustRevalidate(e.Header) && !e.isFreshAt(o.now) && !o.offline:
+			return allowed
+		case outdated && o.ranged: // The range may continue the later version.
+			return allowed
+		}
+		allowed = append(allowed, e)
+	}
+	return allowed
+}
+
+// current returns the known responses without the successes that are too old, or for others. A
+// client that has no response of its own may have a public one that needed no credentials.
+func (o outage) current() []representation {
+	hasOwn := slices.ContainsFunc(o.known, func(e representation) bool { return !e.borrowed })
+	return slices.DeleteFunc(slices.Clone(o.known), func(e representation) bool {
+		expired := o.now.Sub(e.time) > o.ttl && !e.isFreshAt(o.now)
+		forOthers := e.borrowed && (e.Credentialed || hasOwn)
+		return e.Status == http.StatusOK && (expired || forOthers)
+	})
+}
+
+// serveStale serves what is stored in place of an origin that has failed, and reports whether it
+// has.
+func (u *request) serveStale() bool {
+	c := u.cache
+	if u.withheld != nil && u.serveStaleWithPassword() {
+		return true
+	}
+	if c.Private && (!u.askedPeers || u.latest().Digest == "") {
+		u.askPeers()
+	}
+	pinned, _ := load(c.Pinned, u.nameOf(resourceRecord, u.anonymous, ""))
+	for _, e := range standIns(outage{
+		known: u.known, pinned: pinned, header: u.whole, ranged: u.Header.Get("Range") != "", withheld: u.withheld != nil,
+		now: time.Now(), ttl: c.TTL, offline: c.Offline,
+	}) {
+		if err := u.serve(e, stale); err == nil {
+			c.Gate.NoteStale(u.Target.Host, u.scope(), e.time)
+			return true
+		}
+	}
+	return false
+}
+
+// serveStaleWithPassword serves a response to the withheld password. The origin may have asked
+// another host for it, or an earlier run.
+func (u *request) serveStaleWithPassword() bool {
+	full, err := u.cache.newRequest(u.w, *u.withheld)
+	if err != nil {
+		return false
+	}
+	full.failure = u.failure
+	full.recall()
+	return full.serveStale()
+}
