@@ -1,6 +1,8 @@
 package mirror_test
 
 import (
+	"cmp"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -60,6 +62,44 @@ func TestURLDateDoesNotTellClientsApart(t *testing.T) {
 		}).cluster(t, 1)[0]
 		for _, name := range []string{"a", "bb"} {
 			m.expectText(t, http.Header{"Token": {name}}, "for "+name)
+		}
+	})
+}
+
+// A vendor stamps the customer's name into a file, so all copies have one size and date.
+func stampingVendor(size int, cacheControl, tag string) habit {
+	modified := time.Now().Add(-time.Hour)
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Cache-Control", cacheControl)
+		if tag != "" {
+			w.Header().Set("Etag", tag)
+		}
+		http.ServeContent(w, r, "f", modified, strings.NewReader(stamped(size, r.Header.Get("Token"))))
+	}
+}
+
+func stamped(size int, customer string) string { return strings.Repeat(cmp.Or(customer, "-"), size) }
+
+func customer(name string) http.Header {
+	if name == "" {
+		return nil
+	}
+	return http.Header{"Token": {name}}
+}
+
+func TestPersonalURLStaysPersonal(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		var vendor habit
+		all := habit(func(w http.ResponseWriter, r *http.Request) { vendor(w, r) }).cluster(t, 2)
+		for _, size := range []int{10, 300_000} {
+			for i, c := range [][2]string{{"must-revalidate", ""}, {"s-maxage=0", `"date"`}, {"public", ""}} {
+				vendor = stampingVendor(size+i, c[0], c[1])
+				for j, name := range []string{"a", "b", "c", ""} {
+					got := all[j/2].fetch("GET", fmt.Sprint("/", size+i), customer(name))
+					checkBody(t, fmt.Sprint(size, c, name), got, []byte(stamped(size+i, name)))
+					time.Sleep(time.Second) // bubble: that of the test
+				}
+			}
 		}
 	})
 }

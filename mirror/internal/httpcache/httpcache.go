@@ -80,6 +80,12 @@ func Public(response http.Header) bool {
 // MarkedPublic reports whether a response has the directive public itself.
 func MarkedPublic(response http.Header) bool { return hasDirective(response, "public") }
 
+// Impersonal reports whether a response has the same bytes for all clients that get its validator.
+// A date cannot show that, and some servers derive the entity tags of personal files from the date.
+func Impersonal(response http.Header) bool {
+	return MarkedPublic(response) && response.Get("Etag") != "" && Validator(response) != ""
+}
+
 // MustRevalidate reports whether a stale response is forbidden even during an outage.
 func MustRevalidate(response http.Header) bool {
 	return hasDirective(response, "must-revalidate", "proxy-revalidate")

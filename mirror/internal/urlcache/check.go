@@ -71,8 +71,7 @@ func (u *request) validatorFor(target string) (representation, bool) {
 		}
 		e = other
 	}
-	// Only an entity tag can tell the bytes for two principals apart.
-	return e, e.hasBody() && e.canBeChecked() && !u.lost && (!e.borrowed || strings.HasPrefix(e.Validator, `"`))
+	return e, e.mayValidate() && !u.lost
 }
 
 // send sends the client's request, with the best validator in place of the client's. It returns
@@ -121,7 +120,7 @@ func (u *request) check() error {
 	if e.Status == http.StatusPartialContent {
 		e.Status, e.Size = http.StatusOK, -1
 	}
-	if latest := u.latest(); latest.hasBodyOf(e) && !u.lost { // The origin ignores conditions.
+	if latest := u.latest(); latest.mayValidate() && latest.hasBodyOf(e) && !u.lost { // The origin ignores conditions.
 		if u.serveConfirmed(latest, resp, sent) == nil {
 			resp.Body.Close()
 			return nil

@@ -68,6 +68,9 @@ func (u *request) serveStale() bool {
 		u.askPeers()
 	}
 	pinned, _ := load(c.Pinned, u.nameOf(resourceRecord, u.anonymous, ""))
+	if u.mayBeOfOther(pinned) {
+		pinned = representation{}
+	}
 	for _, e := range standIns(outage{
 		known: u.known, pinned: pinned, header: u.whole, ranged: u.Header.Get("Range") != "", withheld: u.withheld != nil,
 		now: time.Now(), ttl: c.TTL, offline: c.Offline,

@@ -40,8 +40,11 @@ func (u *request) nameOf(kind string, p provenance.Principal, rest string) blobs
 }
 
 func (u *request) versionName(e representation) blobs.Digest {
-	if httpcache.Public(e.Header) {
+	switch {
+	case httpcache.Impersonal(e.Header):
 		return u.nameOf(versionRecord, u.anonymous, e.identity())
+	case wasConfusable(e.Header): // Older releases offer personal files under the anonymous name.
+		return u.nameOf(versionRecord, u.principal, e.identity()+"own")
 	}
 	return u.nameOf(versionRecord, u.principal, e.identity())
 }
@@ -100,7 +103,7 @@ func (u *request) remember(e representation) {
 	}
 	if d, err := blobs.ParseDigest(e.Digest); err == nil {
 		c.Gate.Grant(d, provenance.Grant{Origin: u.scope(), Scope: u.scope(), Principal: u.principal, Time: e.time})
-		if u.hasCredentials && httpcache.MarkedPublic(e.Header) {
+		if u.hasCredentials && httpcache.Impersonal(e.Header) {
 			c.store(u.nameOf(publicRecord, u.anonymous, ""), e)
 		}
 	}
@@ -134,10 +137,12 @@ func (c *Cache) Record(kind string, name blobs.Digest) (responses.Response, bool
 
 // add adds a response to the known ones, which are sorted from the latest on.
 func (u *request) add(e representation, ok bool) {
-	if ok && (!e.borrowed || (e.Status == http.StatusOK && httpcache.Public(e.Header))) {
-		u.known = append(u.known, e)
-		slices.SortStableFunc(u.known, func(a, b representation) int { return b.time.Compare(a.time) })
+	isPublic := e.Status == http.StatusOK && httpcache.Public(e.Header)
+	if !ok || (e.borrowed && !isPublic) || u.mayBeOfOther(e) {
+		return
 	}
+	u.known = append(u.known, e)
+	slices.SortStableFunc(u.known, func(a, b representation) int { return b.time.Compare(a.time) })
 }
 
 // latest returns the latest known response that applies to the request. A borrowed one only stands

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
+	"strings"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -31,6 +32,8 @@ type representation struct {
 	Lifetime time.Duration `json:"lifetime,omitempty"`
 	// Credentialed means that the origin may refuse an anonymous request.
 	Credentialed bool `json:"credentialed,omitempty"`
+	// Own is false in the records of releases up to 0.9.0; see compat_personal.go.
+	Own bool `json:"own,omitempty"`
 
 	time     time.Time     // when the request was sent
 	peer     peer.AddrInfo // which has sent the record, if any
@@ -59,7 +62,7 @@ func (u *request) describe(resp *http.Response, t time.Time) representation {
 		return representation{time: t}
 	}
 	e := representation{
-		Status: resp.StatusCode, Header: httpcache.EndToEnd(resp.Header), Target: targetOf(resp.Request), Size: resp.ContentLength, time: t, Credentialed: u.hasCredentials,
+		Status: resp.StatusCode, Header: httpcache.EndToEnd(resp.Header), Target: targetOf(resp.Request), Size: resp.ContentLength, time: t, Credentialed: u.hasCredentials, Own: true,
 		Validator: httpcache.Validator(resp.Header), WeakTag: httpcache.WeakTag(resp.Header), Variant: httpcache.Variant(u.whole, resp.Header),
 	}
 	if age, lifetime := httpcache.Freshness(resp.Header); e.Target == "" && !u.hasCredentials && age < lifetime {
@@ -106,10 +109,19 @@ func (e representation) hasBodyOf(current representation) bool {
 	return e.Status == http.StatusOK && e.Digest != "" && e.Validator != "" && e.identity() == current.identity() && sameSize
 }
 
+// mayValidate reports whether the origin can confirm e for the client. Only an entity tag can tell
+// the bytes for two principals apart.
+func (e representation) mayValidate() bool {
+	return e.hasBody() && e.canBeChecked() && (!e.borrowed || strings.HasPrefix(e.Validator, `"`))
+}
+
 func decode(r responses.Response) (e representation, ok bool) {
 	if json.Unmarshal(r.Body, &e) != nil || (e.Status != 0 && (e.Status < 200 || e.Status > 599)) || (e.Digest != "" && e.Size < 0) {
 		return representation{}, false
 	}
 	e.time = r.Time
+	if e.isDoubtful() { // It stays for outages.
+		e.Validator, e.Lifetime = "", 0
+	}
 	return e, true
 }
