@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"net/url"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 
@@ -120,8 +122,7 @@ func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "tapestry mirror: "+err.Error(), status)
 		return
 	}
-	// A client with a proxy may also name the mirror itself.
-	proxied := files.IsProxied(r) && (m.gate.ListsURL(r.URL) || !m.acceptsHost(r) || !isRoute(r.URL.Path))
+	proxied := files.IsProxied(r) && (m.gate.ListsURL(r.URL) || !m.isAddressed(r))
 	if !proxied && !m.acceptsHost(r) {
 		http.Error(w, fmt.Sprintf("tapestry mirror: unknown host name %.300q; its operator can add it with --mirror-hosts", r.Host), http.StatusForbidden)
 		return
@@ -146,8 +147,21 @@ func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func isRoute(path string) bool {
-	return files.IsURL(path) || slices.ContainsFunc([]string{"/v2/", hub.Prefix + "/", files.Prefix}, func(p string) bool { return strings.HasPrefix(path, p) })
+// isAddressed reports whether the absolute URI of r names the mirror, as it does if a client with a
+// proxy is also configured for the mirror. Other servers have paths such as /v2/ too.
+func (m *Mirror) isAddressed(r *http.Request) bool {
+	local, isTCP := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	if !m.acceptsHost(r) || (isTCP && cmp.Or(r.URL.Port(), "80") != strconv.Itoa(local.Port)) {
+		return false
+	}
+	if files.IsURL(r.URL.Path) || slices.Contains(m.cfg.Hosts, r.URL.Hostname()) { // perhaps through a NAT
+		return true
+	}
+	if !isTCP {
+		return false
+	}
+	addrs, _ := net.DefaultResolver.LookupIP(r.Context(), "ip", r.URL.Hostname()) // An unknown name is another's.
+	return slices.ContainsFunc(addrs, local.IP.Equal)
 }
 
 // localSuffixes end the names that cannot be registered in the public DNS.

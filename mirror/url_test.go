@@ -2,8 +2,10 @@ package mirror_test
 
 import (
 	"compress/gzip"
+	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -407,6 +409,29 @@ func TestURLPortsAndProxy(t *testing.T) {
 			m.ServeHTTP(got, httptest.NewRequest(method, uri, nil))
 			if text := got.Body.String(); got.Code != want || (want == 403 && !strings.Contains(text, "--mirror-origin ") && !strings.Contains(text, "/https/files.example/")) {
 				t.Errorf("%s: %d, %s; want %d", request, got.Code, text, want)
+			}
+		}
+	})
+}
+
+// The mirror answers an absolute URI itself only if that names the mirror.
+func TestProxyDoesNotAnswerForOtherServers(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newWeb()
+		origin.add("/f", webFile{size: 10})
+		m := webCluster(t, 1, origin, func(cfg *mirror.Config) {
+			cfg.Origins, cfg.Hosts = []string{"files.example", "docker.io"}, []string{"mirror.example", "*.corp.example"}
+		})[0]
+		ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 5050})
+		for uri, own := range map[string]bool{
+			"10.0.0.1:5050/v2/": true, "mirror.example:5050/v2/": true, "host.docker.internal:5050/http/files.example/f": true,
+			"10.0.0.2:5050/v2/": false, "10.0.0.1:5000/v2/": false, "team/v2/a/manifests/1": false, "team.corp.example/v2/": false,
+			"team/hf/api/models/a/b": false, "team/http/files.example/f": false, "rebound.example:5050/http/files.example/f": false,
+		} {
+			got := httptest.NewRecorder()
+			m.ServeHTTP(got, httptest.NewRequestWithContext(ctx, "GET", "http://"+uri, nil))
+			if refused := strings.Contains(got.Body.String(), "--mirror-origin "); refused == own {
+				t.Errorf("%s: %d, %s", uri, got.Code, got.Body)
 			}
 		}
 	})
