@@ -97,7 +97,7 @@ func (h *urlHistory) request(uri string) urlRequest {
 	set("Accept", "", "", "text/a")
 	set("Accept-Encoding", "", "gzip")
 	set("Cargo-Protocol", "", "", "version=1")
-	set("Authorization", "", "", "", "another origin's")
+	set("Authorization", "", "", "", "Basic of another origin")
 	set(h.origin.files[uri].secret, "", "a", "a", "a", "b")
 	switch h.rng.IntN(12) {
 	case 0:

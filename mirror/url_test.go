@@ -365,8 +365,8 @@ func TestURLPasswordNeedsChallenge(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		origin := newWeb()
 		origin.add("/public", webFile{size: 10, validator: "etag"})
-		origin.add("/private", webFile{size: 10, validator: "etag", secret: "Authorization", password: "secret"})
-		header := http.Header{"Authorization": {"secret"}}
+		origin.add("/private", webFile{size: 10, validator: "etag", secret: "Authorization", password: "Basic secret"})
+		header := http.Header{"Authorization": {"Basic secret"}}
 		leaked := func() bool {
 			return slices.ContainsFunc(origin.requests, func(r *http.Request) bool { return r.Header.Get("Authorization") != "" })
 		}
@@ -388,6 +388,34 @@ func TestURLPasswordNeedsChallenge(t *testing.T) {
 		marked := webCluster(t, 1, origin, func(cfg *mirror.Config) { cfg.PrivateOrigins = []string{"files.example"} })[0]
 		if marked.fetch("GET", "/hidden", header); !leaked() {
 			t.Error("a marked origin has not got the password")
+		}
+	})
+}
+
+// Clients send a token only to its origin, unless a redirect keeps them at the mirror.
+func TestURLTokenNeedsNoChallenge(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		m := habit(func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case r.URL.Host == "listed.example":
+				w.Header().Set("Content-Type", "text/html")
+			case r.URL.Path == "/page":
+				http.Redirect(w, r, "https://listed.example/", http.StatusFound)
+			default:
+				io.WriteString(w, r.Header.Get("Authorization"))
+			}
+		}).cluster(t, 1)[0]
+		for _, c := range []struct {
+			agent, authorization string
+			sent                 bool
+		}{{"npm/11", "Bearer a", true}, {"cargo/1.95", "a", true}, {"pnpm/10", "Basic a", true}, {"uv/0.9", "basic a", false}, {"", "Basic a", false}} {
+			header := http.Header{"User-Agent": {c.agent}, "Authorization": {c.authorization}}
+			if got := m.fetch("GET", "/f", header).Body.String(); (got == c.authorization) != c.sent {
+				t.Errorf("%v: the origin has seen %q", c, got)
+			}
+			if got := m.fetch("GET", "/page", header).Header().Get("Location"); (got == "https://listed.example/") != c.sent {
+				t.Errorf("%v: redirected to %q", c, got)
+			}
 		}
 	})
 }

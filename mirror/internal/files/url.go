@@ -52,7 +52,8 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("Authorization") == "" {
 		r.Header.Del("Authorization")
 	}
-	links := links{h.Gate, target, h.Proxy}
+	links := links{gate: h.Gate, base: target, proxied: h.Proxy}
+	links.hasToken = r.Header.Get("Authorization") != "" && !urlcache.MayBeForOther(r.Header)
 	var index *indexWriter
 	if f := formatFor(r, target); f != nil && !h.Proxy {
 		index = newIndexWriter(w, r, f, links)
@@ -99,16 +100,27 @@ type links struct {
 	gate    *gate.Gate
 	base    *url.URL
 	proxied bool // the client uses the origin's URLs
+	// hasToken means that the client has a credential that no origin must ask for. It would keep that
+	// after a redirect within the mirror.
+	hasToken bool
 }
 
-// atMirror returns what a client is to use in place of a reference in the response.
-func (l links) atMirror(reference string) string {
+// atMirror returns what a client is to use in place of a link in the response.
+func (l links) atMirror(reference string) string { return l.resolve(reference, l.gate.ListsURL) }
+
+// location is like atMirror, for the target of a redirect.
+func (l links) location(reference string) string {
+	return l.resolve(reference, func(u *url.URL) bool { return !l.hasToken && l.gate.ListsURL(u) })
+}
+
+// resolve points a reference at the mirror if it stays at the origin, or if mirrored accepts it.
+func (l links) resolve(reference string, mirrored func(*url.URL) bool) string {
 	u, err := l.base.Parse(reference)
 	if err != nil || u.Host == "" || u.User != nil || (u.Scheme != "https" && u.Scheme != "http") {
 		return reference
 	}
 	same := u.Scheme == l.base.Scheme && strings.EqualFold(u.Host, l.base.Host)
-	if l.proxied || (!same && !l.gate.ListsURL(u)) {
+	if l.proxied || (!same && !mirrored(u)) {
 		return u.String()
 	}
 	return "/" + strings.Replace(u.String(), "://", "/", 1)
@@ -118,7 +130,7 @@ func (l links) atMirror(reference string) string {
 func (l links) copyHeader(to, from http.Header) {
 	gate.CopyHeader(to, from)
 	if location := from.Get("Location"); location != "" {
-		to.Set("Location", l.atMirror(location))
+		to.Set("Location", l.location(location))
 	}
 	for _, line := range from.Values("Set-Cookie") {
 		if c, err := http.ParseSetCookie(line); l.proxied {

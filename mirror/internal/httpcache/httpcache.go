@@ -94,14 +94,19 @@ func MustRevalidate(response http.Header) bool {
 // Freshness returns the age of a response that has just arrived, and the age up to which it may be
 // used without asking the origin. No lifetime is guessed.
 func Freshness(response http.Header) (age, lifetime time.Duration) {
+	return FreshnessAt(response, time.Now())
+}
+
+// FreshnessAt is like Freshness, for a response that arrives at the given time.
+func FreshnessAt(response http.Header, now time.Time) (age, lifetime time.Duration) {
 	date, err := http.ParseTime(response.Get("Date"))
 	if err != nil {
-		date = time.Now()
+		date = now
 	}
 	if ages := list(response, "Age"); len(ages) > 0 {
 		age = seconds(ages[0])
 	}
-	age = max(age, time.Since(date).Truncate(time.Second))
+	age = max(age, now.Sub(date).Truncate(time.Second))
 	if hasDirective(response, "no-cache") {
 		return age, 0
 	}

@@ -36,7 +36,7 @@ func standIns(o outage) (allowed []representation) {
 			return allowed
 		case e.Status == http.StatusUnauthorized && o.withheld: // It might have accepted the password.
 			return allowed
-		case httpcache.MustRevalidate(e.Header) && !e.isFreshAt(o.now) && !o.offline:
+		case httpcache.MustRevalidate(e.Header) && !e.isWithinLifetime(o.now) && !o.offline:
 			return allowed
 		case outdated && o.ranged: // The range may continue the later version.
 			return allowed

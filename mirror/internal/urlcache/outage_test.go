@@ -21,6 +21,7 @@ func TestStandIns(t *testing.T) {
 	old := func(e *representation) { e.time = e.time.Add(-1) }
 	fresh := func(e *representation) { e.Lifetime = 2 * ttl }
 	strict := func(e *representation) { e.Header.Set("Cache-Control", "must-revalidate") }
+	lasting := func(e *representation) { e.Header.Set("Cache-Control", "must-revalidate, max-age=3601") }
 	borrowed := func(e *representation) { e.borrowed = true }
 	credentialed := func(e *representation) { e.Credentialed = true }
 	volatile := func(e *representation) { e.volatile = true }
@@ -45,6 +46,7 @@ func TestStandIns(t *testing.T) {
 		{"a POST does not", outage{known: list(response("n", 0, volatile), b)}, "b"},
 		{"must-revalidate", outage{known: list(response("a", 200, strict), b)}, ""},
 		{"must-revalidate, and fresh", outage{known: list(response("a", 200, strict, fresh))}, "a"},
+		{"must-revalidate, and checked only for its token", outage{known: list(response("a", 200, lasting))}, "a"},
 		{"must-revalidate, offline", outage{known: list(response("a", 200, strict)), offline: true}, "a"},
 		{"a range is of the latest version", outage{known: list(a, b), ranged: true}, "a"},
 		{"public for everyone", outage{known: list(response("a", 200, borrowed))}, "a"},

@@ -82,6 +82,13 @@ func (e representation) ageAt(t time.Time) time.Duration { return e.Age + t.Sub(
 
 func (e representation) isFreshAt(t time.Time) bool { return e.ageAt(t) < e.Lifetime }
 
+// isWithinLifetime is like isFreshAt, but also applies to a response that the mirror checks each
+// time although its origin does not demand that.
+func (e representation) isWithinLifetime(t time.Time) bool {
+	age, lifetime := httpcache.FreshnessAt(e.Header, e.time)
+	return e.isFreshAt(t) || age+t.Sub(e.time) < lifetime
+}
+
 // isResumable reports whether hosts can download e in parts, from each other and from the origin.
 func (e representation) isResumable() bool { return e.Validator != "" && e.Size >= 0 }
 

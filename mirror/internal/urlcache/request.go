@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"regexp"
+	"strings"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
@@ -45,8 +46,16 @@ func (u *request) situation(latest representation) situation {
 	}
 }
 
-// All origins have the mirror's host and port, so pip, uv and others send each the password of
-// any. It is therefore withheld from an origin until that asks for it.
+// scopesPasswords matches the clients that send a password only to the URLs for which they have it.
+var scopesPasswords = regexp.MustCompile(`^(npm|pnpm|yarn)/`)
+
+// MayBeForOther reports whether the Authorization of a request may be meant for another origin, and
+// is therefore withheld until this one asks for it. All origins have the mirror's host and port, so
+// pip, uv and others send each the password of any. Clients configure a token by URL.
+func MayBeForOther(request http.Header) bool {
+	isPassword := strings.HasPrefix(strings.ToLower(request.Get("Authorization")), "basic ")
+	return isPassword && !scopesPasswords.MatchString(request.Get("User-Agent"))
+}
 
 // A challenge is an origin that has asked for a password, and the hash of that password.
 type challenge struct {
@@ -61,9 +70,8 @@ const maxReplay = 16 << 20
 
 // Serve responds as the origin would. It returns an error only if it has written nothing.
 func (c *Cache) Serve(w http.ResponseWriter, r Request) error {
-	password := r.Header.Get("Authorization")
-	asked := challenge{r.Target.Scheme + "://" + r.Target.Host, sha256.Sum256([]byte(password))}
-	if password != "" && !r.Proxied && !c.Gate.GetsPasswords(r.Target) && !c.challenged.Has(asked) {
+	asked := challenge{r.Target.Scheme + "://" + r.Target.Host, sha256.Sum256([]byte(r.Header.Get("Authorization")))}
+	if MayBeForOther(r.Header) && !r.Proxied && !c.Gate.GetsPasswords(r.Target) && !c.challenged.Has(asked) {
 		body, err := io.ReadAll(io.LimitReader(r.Body, maxReplay))
 		if err != nil {
 			return err
