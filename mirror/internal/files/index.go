@@ -10,23 +10,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-
-	"golang.org/x/sync/semaphore"
 )
 
 // An index links to archives by absolute URLs, which would lead clients past the mirror. Indexes
 // are the only bodies that the mirror rewrites.
 
-// maxIndex is the size in bytes up to which an index is rewritten.
-const maxIndex = 64 << 20
-
-var (
-	// heldBytes limits the indexes in memory. Further ones pass through unchanged.
-	heldBytes = semaphore.NewWeighted(4 * maxIndex)
-	// rewriting is held during a rewrite, which needs the memory of two more copies.
-	rewriting sync.Mutex
-)
+// maxLink is the number of bytes up to which a link is certain to be rewritten.
+const maxLink = 2 << 10
 
 // A format is a kind of index.
 type format struct {
@@ -59,15 +49,18 @@ func formatFor(r *http.Request, target *url.URL) *format {
 	return &formats[i]
 }
 
-// indexWriter holds back an index until finish. It passes other responses through.
+// indexWriter rewrites an index as it arrives. It passes other responses through.
 type indexWriter struct {
 	http.ResponseWriter
 	format *format
 	links  links
-	base   string        // of the links to the mirror
-	held   *bytes.Buffer // nil unless an index is being received
+	base   string // of the links to the mirror
 	began  bool
-	taken  int64 // of heldBytes
+
+	// These are zero unless an index is being rewritten.
+	arriving *io.PipeWriter
+	done     chan error
+	missing  int64 // bytes of its Content-Length, if it has one
 }
 
 // newIndexWriter also limits r to the content coding that it can read.
@@ -87,11 +80,27 @@ func newIndexWriter(w http.ResponseWriter, r *http.Request, f *format, l links) 
 // WriteHeader implements http.ResponseWriter.
 func (w *indexWriter) WriteHeader(status int) {
 	w.began = true
-	if status == http.StatusOK && w.format.media.MatchString(w.Header().Get("Content-Type")) {
-		w.held = new(bytes.Buffer)
+	h := w.Header()
+	coding := h.Get("Content-Encoding")
+	isIndex := status == http.StatusOK && w.format.media.MatchString(h.Get("Content-Type"))
+	if !isIndex || (coding != "" && coding != "gzip") {
+		w.ResponseWriter.WriteHeader(status)
 		return
 	}
+	w.missing, _ = strconv.ParseInt(h.Get("Content-Length"), 10, 64)
+	h.Del("Content-Encoding")
+	h.Del("Content-Length")
+	if tag := h.Get("Etag"); strings.HasPrefix(tag, `"`) {
+		h.Set("Etag", "W/"+tag)
+	}
 	w.ResponseWriter.WriteHeader(status)
+	from, to := io.Pipe()
+	w.arriving, w.done = to, make(chan error, 1)
+	go func() {
+		err := w.rewrite(from, coding)
+		from.CloseWithError(err)
+		w.done <- err
+	}()
 }
 
 // Write implements http.ResponseWriter.
@@ -99,65 +108,79 @@ func (w *indexWriter) Write(p []byte) (int, error) {
 	if !w.began {
 		w.WriteHeader(http.StatusOK)
 	}
-	if w.held != nil && w.held.Len()+len(p) <= maxIndex && heldBytes.TryAcquire(int64(len(p))) {
-		w.taken += int64(len(p))
-		return w.held.Write(p)
+	if w.arriving == nil {
+		return w.ResponseWriter.Write(p)
 	}
-	if w.held != nil {
-		w.send(w.held.Bytes())
-	}
-	return w.ResponseWriter.Write(p)
+	w.missing -= int64(len(p))
+	return w.arriving.Write(p)
 }
 
-func (w *indexWriter) release() { heldBytes.Release(w.taken) }
-
-func (w *indexWriter) send(body []byte) {
-	w.held = nil
-	w.ResponseWriter.WriteHeader(http.StatusOK)
-	_, _ = w.ResponseWriter.Write(body) // The client has gone.
+// Flush implements http.Flusher. An index is flushed as it is rewritten.
+func (w *indexWriter) Flush() {
+	if w.arriving == nil {
+		_ = http.NewResponseController(w.ResponseWriter).Flush() // The client's absence shows in Write.
+	}
 }
 
-// finish sends the index. It stays as it is if it is incomplete or cannot be decoded.
+// finish waits for the end of the index. It aborts the response if that is incomplete or cannot be
+// decoded, because no length tells the client.
 func (w *indexWriter) finish() {
-	if w.held == nil {
+	if w.arriving == nil {
 		return
 	}
-	h := w.Header()
-	index, err := w.rewrite(w.held.Bytes(), h.Get("Content-Encoding"))
-	if length := h.Get("Content-Length"); err != nil || (length != "" && length != strconv.Itoa(w.held.Len())) {
-		w.send(w.held.Bytes())
-		return
+	w.arriving.Close()
+	if err := <-w.done; err != nil || w.missing > 0 {
+		panic(http.ErrAbortHandler)
 	}
-	h.Del("Content-Encoding")
-	h.Set("Content-Length", strconv.Itoa(len(index)))
-	if tag := h.Get("Etag"); strings.HasPrefix(tag, `"`) {
-		h.Set("Etag", "W/"+tag)
-	}
-	w.send(index)
 }
 
-// rewrite returns the decoded index with links to the mirror.
-func (w *indexWriter) rewrite(body []byte, coding string) ([]byte, error) {
-	rewriting.Lock()
-	defer rewriting.Unlock()
-	index, err := decode(body, coding)
-	return w.format.link.ReplaceAllFunc(index, func(link []byte) []byte {
-		parts := w.format.link.FindSubmatch(link)
-		to := w.links.atMirror(string(parts[2]))
-		if w.format.absolute && strings.HasPrefix(to, "/") {
-			to = w.base + to
+// rewrite sends the decoded index with links to the mirror. It holds back only the bytes that may
+// begin a link.
+func (w *indexWriter) rewrite(index io.Reader, coding string) (err error) {
+	if coding != "" {
+		if index, err = gzip.NewReader(index); err != nil {
+			return err
 		}
-		return slices.Concat(parts[1], []byte(to), link[len(parts[1])+len(parts[2]):])
-	}), err
+	}
+	flusher := http.NewResponseController(w.ResponseWriter)
+	held := make([]byte, 0, 32*maxLink)
+	for {
+		n, err := index.Read(held[len(held):cap(held)])
+		held = held[:len(held)+n]
+		end := len(held)
+		if err == nil { // No link contains these characters.
+			end = max(bytes.LastIndexAny(held, "\n>}")+1, len(held)-maxLink)
+		}
+		text, used := w.replaceLinks(held, end)
+		held = append(held[:0], held[used:]...)
+		if _, gone := w.ResponseWriter.Write(text); gone != nil {
+			return gone
+		}
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		_ = flusher.Flush() // as above
+	}
 }
 
-func decode(body []byte, coding string) ([]byte, error) {
-	if coding == "" {
-		return body, nil
+// replaceLinks rewrites text up to an offset, or to the end of a link that spans it. It returns how
+// many bytes that has used.
+func (w *indexWriter) replaceLinks(text []byte, end int) (rewritten []byte, used int) {
+	for _, match := range w.format.link.FindAllSubmatchIndex(text, -1) {
+		if match[0] >= end {
+			break
+		}
+		from, to := match[4], match[5]
+		link := w.links.atMirror(string(text[from:to]))
+		if w.format.absolute && strings.HasPrefix(link, "/") {
+			link = w.base + link
+		}
+		rewritten = append(append(rewritten, text[used:from]...), link...)
+		used = to
 	}
-	r, err := gzip.NewReader(bytes.NewReader(body))
-	if err != nil {
-		return nil, err
-	}
-	return io.ReadAll(http.MaxBytesReader(nil, r, maxIndex))
+	end = max(end, used)
+	return append(rewritten, text[used:end]...), end
 }

@@ -54,17 +54,13 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	links := links{gate: h.Gate, base: target, proxied: h.Proxy}
 	links.hasToken = r.Header.Get("Authorization") != "" && !urlcache.MayBeForOther(r.Header)
-	var index *indexWriter
 	if f := formatFor(r, target); f != nil && !h.Proxy {
-		index = newIndexWriter(w, r, f, links)
-		defer index.release()
+		index := newIndexWriter(w, r, f, links)
+		defer index.finish()
 		w = index
 	}
 	if err := h.Gate.URLs.Serve(w, urlcache.Request{Request: r, Target: target, Proxied: h.Proxy, CopyHeader: links.copyHeader}); err != nil {
 		h.Gate.Fail(w, r, target.Host, err, nil)
-	}
-	if index != nil { // not deferred, because an interrupted response panics
-		index.finish()
 	}
 }
 

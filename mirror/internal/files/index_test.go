@@ -1,0 +1,81 @@
+package files
+
+import (
+	"bytes"
+	"compress/gzip"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"testing"
+	"testing/synctest"
+)
+
+func newTestWriter(f *format, header http.Header) (*indexWriter, *httptest.ResponseRecorder) {
+	got := httptest.NewRecorder()
+	w := newIndexWriter(got, httptest.NewRequest("GET", "/", nil), f, links{base: &url.URL{Scheme: "https", Host: "a.example"}})
+	w.Header().Set("Content-Type", "text/html; json")
+	for name, values := range header {
+		w.Header()[name] = values
+	}
+	return w, got
+}
+
+// However an index is cut into writes, its links are rewritten, and little is held back.
+func TestIndexFlows(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		rng := rand.New(rand.NewPCG(1, 2))
+		for i, entry := range []string{`href="https://a.example/b.whl"`, `"tarball" : "https://a.example/b.tgz"`, `"dl": "https://a.example/b"`, "- https://a.example/b.tgz "} {
+			var index string
+			for range 200 {
+				index += entry + strings.Repeat("x", rng.IntN(2)*rng.IntN(2*maxLink)) + []string{" ", "\n", ">", "} "}[rng.IntN(4)]
+			}
+			w, got := newTestWriter(&formats[i], nil)
+			for sent := 0; sent < len(index); {
+				n := min(1+rng.IntN(1<<rng.IntN(14)), len(index)-sent)
+				io.WriteString(w, index[sent:sent+n])
+				sent += n
+				synctest.Wait()
+				if got.Body.Len() < sent-maxLink-200 { // A relative link is a byte shorter.
+					t.Fatalf("%s: the client has %d of %d bytes", entry, got.Body.Len(), sent)
+				}
+			}
+			w.finish()
+			at := map[bool]string{true: "http://example.com"}[formats[i].absolute] + "/https/"
+			if got.Body.String() != strings.ReplaceAll(index, "https://", at) {
+				t.Errorf("%s: %d links are left", entry, strings.Count(got.Body.String(), "https://"))
+			}
+		}
+	})
+}
+
+func TestIncompleteIndexIsAborted(t *testing.T) {
+	t.Parallel()
+	var zipped bytes.Buffer
+	zipper := gzip.NewWriter(&zipped)
+	io.WriteString(zipper, "index")
+	zipper.Close()
+	coded := http.Header{"Content-Encoding": {"gzip"}}
+	for _, c := range []struct {
+		header  http.Header
+		body    string
+		aborted bool
+	}{
+		{http.Header{"Content-Length": {"5"}}, "index", false}, {http.Header{"Content-Length": {"6"}}, "index", true}, {nil, "", false},
+		{coded, zipped.String(), false}, {coded, zipped.String()[:zipped.Len()-1], true}, {coded, "no gzip at all", true},
+	} {
+		func() {
+			defer func() {
+				if p := recover(); (p == http.ErrAbortHandler) != c.aborted {
+					t.Errorf("%v, %q: %v", c.header, c.body, p)
+				}
+			}()
+			w, _ := newTestWriter(&formats[0], c.header)
+			io.WriteString(w, c.body)
+			w.finish()
+		}()
+	}
+}
