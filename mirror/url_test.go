@@ -11,10 +11,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
 
@@ -278,23 +280,127 @@ func TestIndexLinksToMirror(t *testing.T) {
 	}
 }
 
-// A slow origin is not down, so its index is never paired with an older one.
+// A slow origin is not down, so its index is paired with an older one only if the client is about to
+// give up. The next client then waits for the change.
 func TestURLAtSlowOrigin(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		origin := newWeb()
-		m := webCluster(t, 1, origin)[0]
-		for _, validator := range []string{"etag", "none"} {
-			uri := "/" + validator
-			f := origin.add(uri, webFile{size: 100, validator: validator})
-			origin.latency = 0
-			m.fetch("GET", uri, nil)
-			origin.set(func() { origin.latency, f.changes = 29*time.Second, append(f.changes, time.Now()) })
-			latest := origin.current(uri)
-			checkBody(t, "slow", m.fetch("GET", uri, nil), latest)
-			origin.set(func() { origin.latency, f.changes = 31*time.Second, append(f.changes, time.Now()) })
-			checkBody(t, "after its timeout", m.fetch("GET", uri, nil), latest)
-			origin.set(func() { origin.latency = 0 })
-			m.fetch("GET", uri, nil) // The circuit breaker closes.
+		m := webCluster(t, 2, origin)[0]
+		for agent, timeout := range map[string]time.Duration{"pip/25": 10 * time.Second, "uv/0.9": 25 * time.Second} {
+			for _, validator := range []string{"etag", "none"} {
+				uri, header := "/"+agent+validator, http.Header{"User-Agent": {agent}}
+				f := origin.add(uri, webFile{size: 100, validator: validator})
+				fetch := func(what string, latency time.Duration, want []byte) {
+					t.Helper()
+					origin.set(func() { origin.latency = latency })
+					checkBody(t, uri+what, m.fetch("GET", uri, header), want)
+					time.Sleep(10 * time.Second) // bubble: that of the test
+				}
+				change := func() []byte {
+					origin.set(func() { f.changes = append(f.changes, time.Now()) })
+					return origin.current(uri)
+				}
+				fetch(", new", time.Minute, origin.current(uri))
+				stored := change()
+				fetch(", slow", timeout-1100*time.Millisecond, stored)
+				latest := change()
+				fetch(", too slow", timeout+time.Millisecond, stored)
+				fetch(", too slow again", timeout+time.Millisecond, latest)
+			}
+		}
+	})
+}
+
+// The home page works, so the circuit breaker stays closed.
+func TestURLAtHangingBackend(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		var delay atomic.Int64
+		var requests atomic.Int32
+		m := habit(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/" {
+				requests.Add(1)
+				sleep(r, time.Duration(delay.Load()))
+			}
+			w.Header().Set("Cache-Control", r.URL.RawQuery)
+			w.Header().Set("Content-Length", "4")
+			io.WriteString(w, "text")
+		}).cluster(t, 1)[0]
+		pip := http.Header{"User-Agent": {"pip/25"}}
+		m.fetch("GET", "/f", pip)
+		m.fetch("GET", "/f?must-revalidate", pip)
+		delay.Store(int64(2 * time.Minute))
+		requests.Store(0)
+		for _, c := range []struct {
+			uri  string
+			took time.Duration
+		}{{"/f", 10 * time.Second}, {"/f", 3 * time.Second}, {"/f?must-revalidate", 2 * time.Minute}} {
+			began := time.Now()
+			checkBody(t, c.uri, m.fetch("GET", c.uri, pip), []byte("text"))
+			if took := time.Since(began); took < c.took || took > c.took+time.Second {
+				t.Errorf("%s took %v, want %v", c.uri, took, c.took)
+			}
+		}
+		if requests.Load() != 3 {
+			t.Errorf("3 requests have caused %d", requests.Load())
+		}
+	})
+}
+
+// A host that has a file waits for no peer, whether or not the origin allows a HEAD.
+func TestCheckedHitAsksOnlyOrigin(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newWeb()
+		origin.latency = time.Millisecond
+		far := p2ptest.Config{Seed: 1, Latency: func(int, int) time.Duration { return 40 * time.Millisecond }}
+		all := clusterOn(t, far, 3, nil, func(_ int, cfg *mirror.Config) {
+			cfg.Transport, cfg.Private, cfg.Origins = origin, true, []string{"files.example"}
+		})
+		for i, f := range []webFile{{validator: "etag"}, {validator: "weak", cacheControl: "max-age=1"}, {validator: "none"}, {validator: "date", head: 405}} {
+			f.size = 1000
+			uri := fmt.Sprint("/", i)
+			origin.add(uri, f)
+			for _, m := range all {
+				m.fetch("GET", uri, nil)
+			}
+			time.Sleep(2 * time.Minute) // bubble: that of the test
+			began := time.Now()
+			checkBody(t, uri, all[0].fetch("GET", uri, nil), origin.current(uri))
+			if took := time.Since(began); took > 2*origin.latency {
+				t.Errorf("%+v: a hit took %v", f, took)
+			}
+		}
+	})
+}
+
+func TestHeadIsAnsweredInOutage(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newWeb()
+		origin.add("/", webFile{size: 10})
+		origin.add("/no-store", webFile{size: 10, cacheControl: "no-store"})
+		origin.add("/no-head", webFile{size: 10, validator: "etag", head: 403})
+		origin.add("/private", webFile{size: 10, secret: "Token", password: "a"})
+		all := webCluster(t, 2, origin)
+		all[0].fetch("GET", "/no-head", nil)
+		all[0].fetch("HEAD", "/private", customer("a"))
+		heads := map[string]int{"/": 200, "/missing": 404, "/no-head": 403, "/no-store": 502}
+		for uri := range heads {
+			all[0].fetch("HEAD", uri, nil)
+		}
+		time.Sleep(5 * time.Second) // bubble: that of the test
+		origin.set(func() { origin.down = true })
+		for _, m := range all {
+			expect := func(method, uri, token string, want int) {
+				if got := m.fetch(method, uri, customer(token)); got.Code != want {
+					t.Errorf("%s %s for %q: %d, want %d", method, uri, token, got.Code, want)
+				}
+			}
+			for uri, want := range heads {
+				expect("HEAD", uri, "", want)
+			}
+			expect("HEAD", "/private", "a", 200)
+			expect("HEAD", "/private", "b", 502)
+			expect("GET", "/", "", 502)
+			expect("GET", "/no-head", "", 200)
 		}
 	})
 }
@@ -317,7 +423,7 @@ func TestURLCostsFewRequests(t *testing.T) {
 			"/cargo":      {webFile{size: 1000, cacheControl: "max-age=600"}, http.Header{"Cargo-Protocol": {"version=1"}}, 1},
 			"/maven":      {webFile{size: 1000, validator: "etag", cacheControl: "max-age=600"}, maven, 4},
 			"/compressed": {webFile{size: 1000, validator: "etag", compresses: true}, gzipped, 4},
-			"/signed":     {webFile{size: 1000, validator: "etag", redirect: "cdn.example", head: 403}, nil, 8},
+			"/signed":     {webFile{size: 1000, validator: "etag", redirect: "cdn.example", head: 403}, nil, 8 + 2}, // each host tries a HEAD
 		} {
 			origin.add(uri, c.webFile)
 			origin.set(func() { origin.sent, origin.requests = 0, nil })

@@ -178,7 +178,7 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 	if g.Cache, err = cache.Open(cfg.Cache); err != nil {
 		return nil, err
 	}
-	g.URLs = urlcache.New(g.group.Context(), urlcache.Config{
+	g.URLs = urlcache.New(g.group, urlcache.Config{
 		Blobs: g.Cache, Origin: g.Origin, Records: g.urls, Pinned: g.pinned, Gate: urlGate{g},
 		Private: cfg.Private, Offline: cfg.Origin.Offline, TTL: cfg.TTL, OriginBytes: cfg.Cache.Meter.Origin,
 	})

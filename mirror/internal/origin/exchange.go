@@ -27,7 +27,9 @@ const (
 	maxRedirects    = 10
 )
 
-var errTimeout = errors.New("timeout awaiting the response")
+// ErrTimeout reports that an origin has not begun its response in time. A request whose context is
+// canceled with this cause counts as a failure of its host.
+var ErrTimeout = errors.New("timeout awaiting the response")
 
 // exchange is the http.RoundTripper for the round trips of one Request: the request itself, its
 // redirects and its token request.
@@ -280,20 +282,21 @@ func (x *exchange) roundTrip(r *http.Request) (*http.Response, error) {
 		timeout = downloadTimeout
 	}
 	ctx, cancel := context.WithCancelCause(r.Context())
-	timer, start := time.AfterFunc(timeout, func() { cancel(errTimeout) }), time.Now()
+	timer, start := time.AfterFunc(timeout, func() { cancel(ErrTimeout) }), time.Now()
 	sent := r.Clone(ctx)
 	sent.Header.Set("User-Agent", x.request.userAgent())
 	if x.request.Prepare != nil {
 		x.request.Prepare(sent)
 	}
 	resp, err := transport.RoundTrip(sent)
-	if !timer.Stop() {
+	timedOut := !timer.Stop() || context.Cause(r.Context()) == ErrTimeout
+	if timedOut {
 		if err == nil {
 			resp.Body.Close()
 		}
-		err = errTimeout
+		err = ErrTimeout
 	}
-	if r.Context().Err() == nil && !errors.Is(err, ErrPrivateAddress) {
+	if (timedOut || r.Context().Err() == nil) && !errors.Is(err, ErrPrivateAddress) {
 		health.report(r.URL.Host, err, time.Since(start))
 	}
 	if err != nil {

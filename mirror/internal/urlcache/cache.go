@@ -9,11 +9,13 @@ package urlcache
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/url"
 	"sync"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
@@ -50,28 +52,34 @@ type Gate interface {
 // A Cache is safe for concurrent use.
 type Cache struct {
 	Config
-	ctx context.Context // ends the requests to origins that outlast their clients
-	log origin.LimitedLog
+	group *job.Group // of the checks that outlast their clients
+	log   origin.LimitedLog
 
 	// These are by the name of a resource.
-	turns    sync.Map                                  // a channel that is closed when the turn ends
-	headers  *recent.Map[blobs.Digest, representation] // the latest response, if its body is not stored
-	unshared *recent.Map[blobs.Digest, struct{}]       // the latest response was of no use to others
+	turns       sync.Map                                  // a channel that is closed when the turn ends
+	headers     *recent.Map[blobs.Digest, representation] // the latest response, if its body is not stored
+	unshared    *recent.Map[blobs.Digest, struct{}]       // the latest response was of no use to others
+	changedLate *recent.Map[blobs.Digest, struct{}]       // an abandoned check has shown another version
 
 	challenged *recent.Map[challenge, struct{}]
-	advised    *recent.Map[string, struct{}] // hosts that the log has named
+	silent     *recent.Map[string, time.Time] // since when a host has answered no check
+	noHead     *recent.Map[string, struct{}]  // hosts at which a HEAD has failed
+	advised    *recent.Map[string, struct{}]  // hosts that the log has named
 }
 
 const maxEntries = 10_000 // of each map
 
-// New returns a cache that works until ctx is done.
-func New(ctx context.Context, cfg Config) *Cache {
+// New returns a cache that works until group is stopped.
+func New(group *job.Group, cfg Config) *Cache {
 	return &Cache{
-		Config: cfg, ctx: ctx, log: origin.NewLimitedLog(),
-		headers:    recent.NewMap[blobs.Digest, representation](maxEntries, time.Hour),
-		unshared:   recent.NewMap[blobs.Digest, struct{}](maxEntries, time.Minute),
-		challenged: recent.NewMap[challenge, struct{}](maxEntries, 24*time.Hour),
-		advised:    recent.NewMap[string, struct{}](maxEntries, 24*time.Hour),
+		Config: cfg, group: group, log: origin.NewLimitedLog(),
+		headers:     recent.NewMap[blobs.Digest, representation](maxEntries, time.Hour),
+		unshared:    recent.NewMap[blobs.Digest, struct{}](maxEntries, time.Minute),
+		challenged:  recent.NewMap[challenge, struct{}](maxEntries, 24*time.Hour),
+		silent:      recent.NewMap[string, time.Time](maxEntries, time.Minute),
+		noHead:      recent.NewMap[string, struct{}](maxEntries, time.Minute),
+		changedLate: recent.NewMap[blobs.Digest, struct{}](maxEntries, 24*time.Hour),
+		advised:     recent.NewMap[string, struct{}](maxEntries, 24*time.Hour),
 	}
 }
 
@@ -102,6 +110,10 @@ func (u *request) run() error {
 			u.lost = true
 		case awaitTurn:
 			u.awaitTurn()
+		case checkHead:
+			if u.checkHead() {
+				return nil
+			}
 		case askPeers:
 			u.askPeers()
 		case awaitElected:
@@ -116,6 +128,9 @@ func (u *request) run() error {
 			u.endTurn()
 			if u.serveStale() {
 				return nil
+			}
+			if errors.Is(u.failure, origin.ErrUnreachable) { // The check was not sent.
+				return u.check()
 			}
 			return u.failure
 		}

@@ -12,47 +12,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 )
 
-// turnTimeout is how long a client waits for the turn of another, here or on another host.
-const turnTimeout = 5 * time.Second
-
-// awaitTurn takes the turn for the resource, or waits for the end of the current one.
-func (u *request) awaitTurn() {
-	own := make(chan struct{})
-	other, taken := u.cache.turns.LoadOrStore(u.name, own)
-	if taken {
-		select {
-		case <-other.(chan struct{}):
-		case <-u.Context().Done():
-		case <-time.After(turnTimeout - time.Since(u.arrived)):
-			u.hadTurn, u.awaitedElected = true, true
-		}
-	} else {
-		u.turn, u.hadTurn = own, true
-	}
-	u.recall()
-}
-
-func (u *request) endTurn() {
-	if u.turn != nil {
-		u.cache.turns.Delete(u.name)
-		close(u.turn)
-		u.turn = nil
-	}
-}
-
-// awaitElected learns the result of the elected host, unless that is this one.
-func (u *request) awaitElected() {
-	u.awaitedElected = true
-	holder, mine := u.cache.Blobs.Elect(u.Context(), u.name)
-	for asked := time.Now(); !mine && time.Since(u.arrived) < turnTimeout; asked = time.Now() {
-		learn := u.learner(false)
-		record, _ := u.cache.Blobs.AwaitRecord(u.Context(), holder, u.name, AwaitedKind) // A stalled holder fails at once next time.
-		if learn(holder, record) || time.Since(asked) < awaitTimeout {
-			return
-		}
-	}
-}
-
 // originRequest returns a request with the given headers. Other hosts get no credentials.
 func (u *request) originRequest(header http.Header) origin.Request {
 	portable := func(name string) bool { return impersonal.MatchString(name) || strings.HasPrefix(name, "If-") }
@@ -74,35 +33,68 @@ func (u *request) validatorFor(target string) (representation, bool) {
 	return e, e.mayValidate() && !u.lost
 }
 
-// send sends the client's request, with the best validator in place of the client's. It returns
-// the response to which that belongs. The body outlasts the client.
-func (u *request) send() (resp *http.Response, asked *representation, err error) {
-	q := u.originRequest(u.Header)
-	q.Prepare = func(r *http.Request) {
-		asked = nil
-		httpcache.CopyConditions(r.Header, u.Header)
-		if e, ok := u.validatorFor(targetOf(r)); ok {
-			asked = &e
-			httpcache.SetCondition(r.Header, cmp.Or(e.Validator, e.WeakTag), e.Header)
-		}
-	}
-	ctx, cancel := context.WithCancel(context.Background()) // Closing the body frees the request.
-	defer context.AfterFunc(u.cache.ctx, cancel)()
-	// If a stored response can stand in, a failure must show even if the client gives up first.
-	if pinned, _ := load(u.cache.Pinned, u.name); len(u.known) == 0 && !pinned.hasBody() && u.withheld == nil {
-		defer context.AfterFunc(u.Context(), cancel)()
-		ctx, q.Download = origin.WithoutBreaker(ctx), true
-	}
-	resp, err = u.cache.Origin.Do(ctx, q)
-	return resp, asked, err
+// A reply is the outcome of a request to the origin.
+type reply struct {
+	*http.Response
+	err   error
+	asked *representation // whose validator the request had
+	sent  time.Time
 }
 
-// check asks the origin, and responds. It returns an error only if it has written nothing.
-func (u *request) check() error {
-	sent := time.Now()
-	resp, asked, err := u.send()
-	if err != nil {
-		return u.checkFailed(err, sent)
+// send sends the client's request with the given method, and with the best validator in place of
+// the client's. ctx also applies to the body.
+func (u *request) send(ctx context.Context, method string) reply {
+	r := reply{sent: time.Now()}
+	q := u.originRequest(u.Header)
+	q.Method, q.Download = method, true // The caller decides how long to wait.
+	q.Prepare = func(sent *http.Request) {
+		r.asked = nil
+		httpcache.CopyConditions(sent.Header, u.Header)
+		if e, ok := u.validatorFor(targetOf(sent)); ok {
+			r.asked = &e
+			httpcache.SetCondition(sent.Header, cmp.Or(e.Validator, e.WeakTag), e.Header)
+		}
+	}
+	if u.failure != nil || !u.hasStored() { // Failing at once would gain the client nothing.
+		ctx = origin.WithoutBreaker(ctx)
+	}
+	r.Response, r.err = u.cache.Origin.Do(ctx, q)
+	if r.err == nil || origin.Status(r.err) != 0 {
+		u.cache.silent.Remove(u.Target.Host)
+	}
+	return r
+}
+
+// headTimeout is how long a HEAD may take. A slower origin would cost its delay twice after a change.
+const headTimeout = time.Second
+
+// checkHead serves this host's copy if the origin confirms it, and reports whether it has. A GET
+// would bring each host a new version from the origin, although a peer may have that.
+func (u *request) checkHead() bool {
+	u.sentHead = true
+	ctx, cancel := context.WithTimeout(u.Context(), headTimeout)
+	defer cancel()
+	r := u.send(ctx, http.MethodHead)
+	if r.err != nil {
+		u.cache.noHead.Put(u.Target.Host, struct{}{})
+		return false
+	}
+	r.Body.Close()
+	if r.asked == nil {
+		return false
+	}
+	confirmed := r.StatusCode == http.StatusNotModified && u.confirms(r.Header, *r.asked)
+	if r.StatusCode == http.StatusOK { // The origin ignores conditions, or has another version.
+		confirmed = r.asked.hasBodyOf(u.describe(r.Response, r.sent))
+	}
+	return confirmed && u.serveConfirmed(*r.asked, r.Response, r.sent) == nil
+}
+
+// answer responds after a check. It returns an error only if it has written nothing.
+func (u *request) answer(r reply) error {
+	resp, asked, sent := r.Response, r.asked, r.sent
+	if r.err != nil {
+		return u.checkFailed(r.err, sent)
 	}
 	if resp.StatusCode == http.StatusNotModified && asked != nil {
 		resp.Body.Close()
@@ -118,7 +110,7 @@ func (u *request) check() error {
 		return u.passThrough()
 	}
 	if e.Status == http.StatusPartialContent {
-		e.Status, e.Size = http.StatusOK, -1
+		e = wholeOf(e)
 	}
 	if latest := u.latest(); latest.mayValidate() && latest.hasBodyOf(e) && !u.lost { // The origin ignores conditions.
 		if u.serveConfirmed(latest, resp, sent) == nil {
@@ -127,6 +119,18 @@ func (u *request) check() error {
 		}
 	}
 	return u.receive(resp, e)
+}
+
+// wholeOf returns the representation of which part describes a range. Its size is known only if the
+// range is all of it.
+func wholeOf(part representation) representation {
+	whole := part
+	whole.Status = http.StatusOK
+	if start, size, ok := origin.ContentRange(part.Header); !ok || start != 0 || size != part.Size {
+		whole.Size = -1
+	}
+	whole.Header.Del("Content-Range")
+	return whole
 }
 
 // passThrough relays a request for which a check is of no use.

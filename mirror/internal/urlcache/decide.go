@@ -15,6 +15,7 @@ const (
 	serveFresh                 // the origin's headers allow a stored response, from here or a peer
 	serveChecked               // the origin has confirmed it since the client has arrived
 	awaitTurn                  // one client of this host goes on at a time
+	checkHead                  // this host has a copy, which the origin can confirm
 	askPeers                   // they may have a fresh response, or a better validator
 	awaitElected               // one host asks the origin first
 	check                      // a GET, with the best validator
@@ -34,13 +35,17 @@ type situation struct {
 
 	private  bool // peers are believed
 	unshared bool // the resource has just been of no use to others
+	noHead   bool // the origin has just failed at a HEAD
 
-	hadTurn, askedPeers, awaitedElected, failed bool
+	hadTurn, sentHead, askedPeers, awaitedElected, failed bool
 }
 
 // decide returns the next step of a request.
 func decide(s situation) action {
 	usable := s.latest.hasBody() && !s.lost && !s.latest.borrowed && !s.latest.time.After(s.now)
+	// Peers have nothing to add to a copy here, unless it has been replaced, or cannot be checked.
+	held := usable && s.latest.Digest != "" && s.latest.peer.ID == ""
+	checkable := held && s.latest.canBeChecked()
 	shared := s.method == http.MethodGet && isWhole(s.header) && !s.unshared && !s.lost && s.latest.Status <= http.StatusOK
 	switch {
 	case s.opaque || (s.method != http.MethodGet && s.method != http.MethodHead):
@@ -53,6 +58,10 @@ func decide(s situation) action {
 		return serveChecked
 	case shared && !s.hadTurn:
 		return awaitTurn
+	case checkable && s.private && shared && !s.sentHead && !s.noHead:
+		return checkHead
+	case checkable && (!s.sentHead || s.noHead), held && !checkable && s.latest.Lifetime == 0:
+		return check
 	case s.private && !s.askedPeers && !s.unshared:
 		return askPeers
 	case s.private && !s.awaitedElected && shared:

@@ -15,6 +15,8 @@ func TestDecide(t *testing.T) {
 	}
 	fresh, expired := stored(time.Minute-1, time.Minute), stored(time.Minute, time.Minute)
 	borrowed, arriving, unsized := fresh, fresh, fresh
+	tagged := expired
+	tagged.WeakTag = `W/"1"`
 	borrowed.borrowed = true
 	arriving.Digest, arriving.Validator = "", `"1"`
 	unsized.Digest, unsized.Validator, unsized.Size = "", `"1"`, -1
@@ -37,6 +39,11 @@ func TestDecide(t *testing.T) {
 		{"as does max-age=0", situation{latest: fresh, header: control("max-age=0"), hadTurn: true}, check},
 		{"checked since the arrival", situation{latest: stored(time.Second-1, 0), header: control("no-store")}, serveChecked},
 		{"checked at the arrival", situation{latest: stored(time.Second, 0)}, awaitTurn},
+		{"a copy here", situation{latest: tagged, private: true, hadTurn: true}, checkHead},
+		{"which has been replaced", situation{latest: tagged, private: true, hadTurn: true, sentHead: true}, askPeers},
+		{"at an origin without HEAD", situation{latest: tagged, private: true, hadTurn: true, sentHead: true, noHead: true}, check},
+		{"in an open overlay", situation{latest: tagged, hadTurn: true}, check},
+		{"a copy that nothing can confirm", situation{latest: stored(time.Minute, 0), private: true, hadTurn: true}, check},
 		{"just expired", situation{latest: expired, private: true}, awaitTurn},
 		{"then peers", situation{latest: expired, private: true, hadTurn: true}, askPeers},
 		{"then the election", situation{private: true, hadTurn: true, askedPeers: true}, awaitElected},

@@ -64,15 +64,17 @@ func (u *request) serveStale() bool {
 	if u.withheld != nil && u.serveStaleWithPassword() {
 		return true
 	}
+	if u.Method == http.MethodHead {
+		u.add(load(c.Records, u.headName()))
+	}
 	if c.Private && (!u.askedPeers || u.latest().Digest == "") {
 		u.askPeers()
 	}
-	pinned, _ := load(c.Pinned, u.nameOf(resourceRecord, u.anonymous, ""))
-	if u.mayBeOfOther(pinned) {
-		pinned = representation{}
+	if c.Private && u.Method == http.MethodHead {
+		u.ask(false, u.headName())
 	}
 	for _, e := range standIns(outage{
-		known: u.known, pinned: pinned, header: u.whole, ranged: u.Header.Get("Range") != "", withheld: u.withheld != nil,
+		known: u.known, pinned: u.pinned(), header: u.whole, ranged: u.Header.Get("Range") != "", withheld: u.withheld != nil,
 		now: time.Now(), ttl: c.TTL, offline: c.Offline,
 	}) {
 		if err := u.serve(e, stale); err == nil {
@@ -81,6 +83,15 @@ func (u *request) serveStale() bool {
 		}
 	}
 	return false
+}
+
+// pinned returns the pinned response, which is that for anonymous clients, or the zero value.
+func (u *request) pinned() representation {
+	e, _ := load(u.cache.Pinned, u.nameOf(resourceRecord, u.anonymous, ""))
+	if u.mayBeOfOther(e) {
+		return representation{}
+	}
+	return e
 }
 
 // serveStaleWithPassword serves a response to the withheld password. The origin may have asked

@@ -25,7 +25,7 @@ func treat(r *http.Request, status int, e representation) treatment {
 	switch {
 	case e.Status != http.StatusOK:
 		return noteStatus
-	case status != http.StatusOK || r.Method != http.MethodGet:
+	case (status != http.StatusOK && e.Size < 0) || r.Method != http.MethodGet:
 		return relayPart
 	case wanted != http.StatusOK:
 		return dropBody
@@ -49,6 +49,9 @@ func (u *request) receive(resp *http.Response, e representation) error {
 		u.note(e)
 		u.endTurn()
 		return u.stream(resp, nil)
+	}
+	if u.Method == http.MethodHead {
+		u.noteHead(e)
 	}
 	e.volatile = true
 	if how != relayPart || u.latest().hasBody() { // It has replaced that one.

@@ -24,6 +24,8 @@ const (
 	publicRecord = "PUBLIC"
 	// versionRecord has the digest of a large file, by its identity.
 	versionRecord = "VERSION"
+	// headRecord is the latest response to a HEAD that has passed through. It is only for outages.
+	headRecord = "HEAD"
 )
 
 // Peers ask for a record with one of these kinds. The second awaits a turn in progress.
@@ -48,6 +50,8 @@ func (u *request) versionName(e representation) blobs.Digest {
 	}
 	return u.nameOf(versionRecord, u.principal, e.identity())
 }
+
+func (u *request) headName() blobs.Digest { return u.nameOf(headRecord, u.principal, "") }
 
 func (u *request) replacedName(variant, target string) blobs.Digest {
 	return u.nameOf(resourceRecord, u.principal, cmp.Or(variant+target, "plain"))
@@ -209,22 +213,24 @@ func (u *request) learner(borrowed bool) func(peer.AddrInfo, []byte) bool {
 	}
 }
 
-// askPeers waits longer after a failure, when the peers are the only source.
+// askPeers adds the records of peers to the known responses.
 func (u *request) askPeers() {
-	ask := func(borrowed bool, names ...blobs.Digest) {
-		for _, name := range names {
-			learn := u.learner(borrowed)
-			if u.failure == nil {
-				u.cache.Blobs.Consult(u.Context(), name, RecordKind, learn)
-				continue
-			}
-			for _, record := range u.cache.Blobs.AskPeers(u.Context(), name, RecordKind) {
-				learn(peer.AddrInfo{}, record)
-			}
+	u.askedPeers = true
+	u.ask(false, u.name)
+	u.ask(false, u.ownVariants()...)
+	u.ask(true, u.borrowable()...)
+}
+
+// ask waits longer after a failure, when the peers are the only source.
+func (u *request) ask(borrowed bool, names ...blobs.Digest) {
+	for _, name := range names {
+		learn := u.learner(borrowed)
+		if u.failure == nil {
+			u.cache.Blobs.Consult(u.Context(), name, RecordKind, learn)
+			continue
+		}
+		for _, record := range u.cache.Blobs.AskPeers(u.Context(), name, RecordKind) {
+			learn(peer.AddrInfo{}, record)
 		}
 	}
-	u.askedPeers = true
-	ask(false, u.name)
-	ask(false, u.ownVariants()...)
-	ask(true, u.borrowable()...)
 }

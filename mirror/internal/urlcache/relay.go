@@ -45,7 +45,8 @@ func (u *request) note(e representation) {
 	stored, existed := load(u.cache.Records, u.name)
 	failure := &origin.Error{Status: e.Status}
 	switch {
-	case u.Method != http.MethodGet: // The method may be the cause.
+	case u.Method == http.MethodHead:
+		u.noteHead(e)
 	case origin.Missing(failure), origin.Denied(failure):
 		u.remember(representation{Status: e.Status, time: e.time})
 		if stored.Status == http.StatusOK && u.principal == u.client {
@@ -55,6 +56,17 @@ func (u *request) note(e representation) {
 		u.remember(e)
 	case existed && e.Status == 0:
 		u.remember(e)
+	}
+}
+
+// noteHead records the response to a HEAD apart from those to a GET, because the method may be the
+// cause of a refusal. Only a status that depends on nothing but the URL and the client is recorded.
+func (u *request) noteHead(e representation) {
+	_, existed := load(u.cache.Records, u.headName())
+	failure := &origin.Error{Status: e.Status}
+	isRedirect := e.Status/100 == 3 && e.Header.Get("Location") != ""
+	if e.Status == http.StatusOK || isRedirect || origin.Missing(failure) || origin.Denied(failure) || (existed && e.Status == 0) {
+		u.cache.store(u.headName(), e)
 	}
 }
 

@@ -31,18 +31,18 @@ type request struct {
 	client, principal, anonymous provenance.Principal
 	name                         blobs.Digest // of the latest response to the principal
 
-	known                               []representation
-	turn                                chan struct{} // nil unless it is this request's turn
-	hadTurn, askedPeers, awaitedElected bool
-	lost                                bool  // no host has the body of the latest response
-	failure                             error // of the origin
+	known                                         []representation
+	turn                                          chan struct{} // nil unless it is this request's turn
+	hadTurn, sentHead, askedPeers, awaitedElected bool
+	lost                                          bool  // no host has the body of the latest response
+	failure                                       error // of the origin
 }
 
 func (u *request) situation(latest representation) situation {
 	return situation{
 		method: u.Method, header: u.Header, opaque: u.ContentLength != 0 || u.Target.Opaque != "", arrived: u.arrived, now: time.Now(),
 		latest: latest, lost: u.lost, private: u.cache.Private, unshared: u.cache.unshared.Has(u.name),
-		hadTurn: u.hadTurn, askedPeers: u.askedPeers, awaitedElected: u.awaitedElected, failed: u.failure != nil,
+		noHead: u.cache.noHead.Has(u.Target.Host), hadTurn: u.hadTurn, sentHead: u.sentHead, askedPeers: u.askedPeers, awaitedElected: u.awaitedElected, failed: u.failure != nil,
 	}
 }
 

@@ -68,6 +68,11 @@ func (u *request) serveVersion(e representation, from *source) error {
 		Name: name, Size: e.Size, Origin: from, OriginID: u.Target.Host, Kind: RecordKind,
 		Begun: func() {
 			from.discard()
+			if e.peer.ID != "" { // The next client would check the replaced copy.
+				arriving := e
+				arriving.volatile = true
+				c.headers.Put(u.name, arriving)
+			}
 			u.endTurn()
 		},
 		Known: func() bool {

@@ -1,0 +1,136 @@
+package urlcache
+
+import (
+	"context"
+	"net/http"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+)
+
+// A stored response stands in for an origin that hangs, but only shortly before the client would give
+// up, because it could pair a new index with an old one. If none can, the client decides how long to
+// wait.
+const (
+	// silenceTimeout is how long an origin may be silent. uv, cargo and Yarn give up after 30 s.
+	silenceTimeout = 25 * time.Second
+	// shortSilenceTimeout is for pip and Poetry, which give up after 15 s.
+	shortSilenceTimeout = 10 * time.Second
+	// minCheckTimeout is how long a check waits for an origin that has been silent for earlier ones.
+	minCheckTimeout = 3 * time.Second
+	// lateTimeout is how long a check may take in all once no client waits for it.
+	lateTimeout = 30 * time.Second
+)
+
+var hasShortTimeout = regexp.MustCompile(`^(pip|poetry)/`)
+
+// standInTime returns when a stored response stands in for a check that is sent at the given time.
+func (u *request) standInTime(sent time.Time) time.Time {
+	if u.cache.changedLate.Has(u.name) { // Otherwise a slow origin's change would never show.
+		u.cache.changedLate.Remove(u.name)
+		return sent.Add(lateTimeout)
+	}
+	timeout := silenceTimeout
+	if hasShortTimeout.MatchString(u.UserAgent()) {
+		timeout = shortSilenceTimeout
+	}
+	since := u.arrived
+	if silent, ok := u.cache.silent.Get(u.Target.Host); ok && silent.Before(since) {
+		since = silent
+	}
+	return sent.Add(max(since.Add(timeout).Sub(sent), minCheckTimeout))
+}
+
+// noteSilence records that the origin has not responded to a check from the given time.
+func (u *request) noteSilence(sent time.Time) {
+	if since, ok := u.cache.silent.Get(u.Target.Host); ok && since.Before(sent) {
+		sent = since
+	}
+	u.cache.silent.Put(u.Target.Host, sent)
+}
+
+// A pendingCheck is a check whose reply has not been taken.
+type pendingCheck struct {
+	sent    time.Time
+	replies chan reply
+	cancel  context.CancelCauseFunc
+}
+
+// startCheck sends a check, whose body outlasts the client.
+func (u *request) startCheck() pendingCheck {
+	ctx, cancel := context.WithCancelCause(context.Background()) // Closing the body frees the request.
+	p := pendingCheck{time.Now(), make(chan reply, 1), cancel}
+	sender := u.clone()
+	go func() {
+		defer context.AfterFunc(u.cache.group.Context(), func() { cancel(nil) })()
+		p.replies <- sender.send(ctx, sender.Method)
+	}()
+	return p
+}
+
+// check asks the origin, and responds. It returns an error only if it has written nothing.
+func (u *request) check() error {
+	p := u.startCheck()
+	overdue := time.After(time.Until(u.standInTime(p.sent)))
+	for {
+		select {
+		case r := <-p.replies:
+			return u.answer(r)
+		case <-u.Context().Done():
+			u.abandon(p)
+			return nil
+		case <-overdue:
+		}
+		u.noteSilence(p.sent)
+		u.endTurn()
+		if u.clone().serveStale() {
+			u.abandon(p)
+			return nil
+		}
+	}
+}
+
+// abandon lets a check go on without its client, so that the next client learns of a refusal, a
+// change or the failure. If nothing is stored, there is nothing to learn.
+func (u *request) abandon(p pendingCheck) {
+	timeout := lateTimeout - time.Since(p.sent)
+	if u.hasStored() {
+		u.noteSilence(p.sent)
+	} else {
+		p.cancel(nil)
+	}
+	late := u.clone()
+	u.cache.group.Go(func() {
+		defer p.cancel(nil)
+		defer time.AfterFunc(timeout, func() { p.cancel(origin.ErrTimeout) }).Stop()
+		late.noteLate(<-p.replies)
+	})
+}
+
+// noteLate records what the reply to an abandoned check shows.
+func (u *request) noteLate(r reply) {
+	if r.err == nil {
+		r.Body.Close()
+	}
+	switch {
+	case origin.Denied(r.err), origin.Missing(r.err):
+		u.note(representation{Status: origin.Status(r.err), time: r.sent})
+	case r.err == nil && r.StatusCode != http.StatusNotModified:
+		u.cache.changedLate.Put(u.name, struct{}{})
+	}
+}
+
+// hasStored reports whether a stored response may be able to stand in.
+func (u *request) hasStored() bool {
+	return len(u.known) > 0 || u.withheld != nil || u.pinned().hasBody()
+}
+
+// clone returns a copy of u for another goroutine or step, without its turn.
+func (u *request) clone() *request {
+	other := *u
+	other.known = slices.Clone(u.known)
+	other.turn = nil
+	return &other
+}
