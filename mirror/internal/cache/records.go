@@ -79,6 +79,18 @@ func (s *session) sendRecord(kind string, d Digest) error {
 	return s.reply(http.StatusPartialContent, header, bytes.NewReader(record), int64(len(record)))
 }
 
+// IsAnnounced is like OnPeers, but allows for a lookup over a congested link.
+func (c *Cache) IsAnnounced(ctx context.Context, d Digest) bool {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	for _, err := range c.peers.node.LocateObject(ctx, guid(d), c.peers.app, tapestry.Limit(1), tapestry.Without(c.peers.node.ID())) {
+		if err == nil {
+			return true
+		}
+	}
+	return ctx.Err() != nil // The lookup may succeed later.
+}
+
 // OnPeers reports whether a peer announces d.
 func (c *Cache) OnPeers(ctx context.Context, d Digest) bool {
 	peers, _ := c.peers.locateWithin(ctx, d, localGrace)

@@ -176,6 +176,9 @@ func (x *exchange) checkRedirect(next *http.Request, via []*http.Request) error 
 	if len(via) >= maxRedirects {
 		return fmt.Errorf("stopped after %d redirects", maxRedirects)
 	}
+	if len(via) == 1 && x.request.Redirected != nil {
+		x.request.Redirected(next.Response)
+	}
 	first := via[0].URL
 	if x.request.StopAtRedirect && next.URL.Host != first.Host {
 		return http.ErrUseLastResponse

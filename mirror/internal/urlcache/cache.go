@@ -126,7 +126,7 @@ func (u *request) run() error {
 			u.failure = err
 		case serveStale:
 			u.endTurn()
-			if u.serveStale() {
+			if u.awaitStale() {
 				return nil
 			}
 			if errors.Is(u.failure, origin.ErrUnreachable) { // The check was not sent.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"strings"
 	"time"
@@ -36,9 +37,10 @@ func (u *request) validatorFor(target string) (representation, bool) {
 // A reply is the outcome of a request to the origin.
 type reply struct {
 	*http.Response
-	err   error
-	asked *representation // whose validator the request had
-	sent  time.Time
+	err      error
+	asked    *representation // whose validator the request had
+	sent     time.Time
+	redirect *http.Response // the origin's own response, if that is one
 }
 
 // send sends the client's request with the given method, and with the best validator in place of
@@ -47,6 +49,7 @@ func (u *request) send(ctx context.Context, method string) reply {
 	r := reply{sent: time.Now()}
 	q := u.originRequest(u.Header)
 	q.Method, q.Download = method, true // The caller decides how long to wait.
+	q.Redirected = func(resp *http.Response) { r.redirect = resp }
 	q.Prepare = func(sent *http.Request) {
 		r.asked = nil
 		httpcache.CopyConditions(sent.Header, u.Header)
@@ -59,9 +62,6 @@ func (u *request) send(ctx context.Context, method string) reply {
 		ctx = origin.WithoutBreaker(ctx)
 	}
 	r.Response, r.err = u.cache.Origin.Do(ctx, q)
-	if r.err == nil || origin.Status(r.err) != 0 {
-		u.cache.silent.Remove(u.Target.Host)
-	}
 	return r
 }
 
@@ -75,6 +75,7 @@ func (u *request) checkHead() bool {
 	ctx, cancel := context.WithTimeout(u.Context(), headTimeout)
 	defer cancel()
 	r := u.send(ctx, http.MethodHead)
+	u.noteReply(r)
 	if r.err != nil {
 		u.cache.noHead.Put(u.Target.Host, struct{}{})
 		return false
@@ -94,7 +95,7 @@ func (u *request) checkHead() bool {
 func (u *request) answer(r reply) error {
 	resp, asked, sent := r.Response, r.asked, r.sent
 	if r.err != nil {
-		return u.checkFailed(r.err, sent)
+		return u.checkFailed(r)
 	}
 	if resp.StatusCode == http.StatusNotModified && asked != nil {
 		resp.Body.Close()
@@ -107,7 +108,7 @@ func (u *request) answer(r reply) error {
 	e := u.describe(resp, sent)
 	if e.Target != "" && hasRelativeLinks(e.Header) { // The client must see the redirect to resolve them.
 		resp.Body.Close()
-		return u.passThrough()
+		return u.passRedirect(r)
 	}
 	if e.Status == http.StatusPartialContent {
 		e = wholeOf(e)
@@ -125,9 +126,10 @@ func (u *request) answer(r reply) error {
 // range is all of it.
 func wholeOf(part representation) representation {
 	whole := part
-	whole.Status = http.StatusOK
-	if start, size, ok := origin.ContentRange(part.Header); !ok || start != 0 || size != part.Size {
-		whole.Size = -1
+	whole.Status, whole.Size = http.StatusOK, -1
+	_, size, _ := origin.ContentRange(part.Header)
+	if size > 0 && part.Header.Get("Content-Range") == fmt.Sprintf("bytes 0-%d/%d", size-1, size) {
+		whole.Size = size
 	}
 	whole.Header.Del("Content-Range")
 	return whole
@@ -140,18 +142,32 @@ func (u *request) passThrough() error {
 	return u.relay()
 }
 
+// passRedirect lets the client follow the origin's redirect itself. A second request for that would
+// double the origin's delay.
+func (u *request) passRedirect(r reply) error {
+	u.cache.unshared.Put(u.name, struct{}{})
+	u.endTurn()
+	resp := &http.Response{StatusCode: r.redirect.StatusCode, Header: r.redirect.Header, Body: http.NoBody}
+	resp.Header.Del("Content-Length")
+	u.note(u.describe(resp, r.sent))
+	return u.stream(resp, nil)
+}
+
 // checkFailed responds after an unsuccessful check, unless that shows an outage.
-func (u *request) checkFailed(err error, sent time.Time) error {
+func (u *request) checkFailed(r reply) error {
+	err := r.err
 	failure, responded := errors.AsType[*origin.Error](err)
 	refusesHead := u.Method == http.MethodHead && responded && failure.Status < http.StatusBadGateway && failure.Status >= http.StatusInternalServerError
 	outage := origin.Unavailable(err) && !refusesHead && !errors.Is(err, origin.ErrPrivateAddress)
 	switch {
 	case outage && (len(u.known) > 0 || !errors.Is(err, origin.ErrRedirected)):
 		return err
-	case !responded, errors.Is(err, origin.ErrRedirected): // The client may fare better.
+	case r.redirect != nil && (!responded || errors.Is(err, origin.ErrRedirected)): // The client may fare better.
+		return u.passRedirect(r)
+	case !responded:
 		return u.passThrough()
 	}
-	return u.receive(failure.Response(), representation{Status: failure.Status, time: sent})
+	return u.receive(failure.Response(), representation{Status: failure.Status, time: r.sent})
 }
 
 // confirms reports whether a 304 is about the stored response. Some servers also send one for a

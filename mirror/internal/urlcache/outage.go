@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/httpcache"
 )
 
@@ -57,10 +59,34 @@ func (o outage) current() []representation {
 	})
 }
 
+// peerBackoff paces the attempts to get a response from a peer that is slow.
+var peerBackoff = job.Backoff{Min: 250 * time.Millisecond, Max: 4 * time.Second}
+
+// peerTimeout is how long these attempts go on.
+const peerTimeout = time.Minute
+
+// awaitStale is like serveStale, but waits for a slow peer, because there is no other source.
+func (u *request) awaitStale() bool {
+	backoff := peerBackoff
+	for !u.serveStale() {
+		if !u.peerMayHelp() || !job.Sleep(u.Context(), backoff.Next()) {
+			return false
+		}
+	}
+	return true
+}
+
+// peerMayHelp reports whether a peer announces what serveStale has not received.
+func (u *request) peerMayHelp() bool {
+	isAnnounced := func(d blobs.Digest) bool { return u.cache.Blobs.IsAnnounced(u.Context(), d) }
+	return u.cache.Private && time.Since(u.arrived) < peerTimeout && slices.ContainsFunc(u.missing, isAnnounced)
+}
+
 // serveStale serves what is stored in place of an origin that has failed, and reports whether it
 // has.
 func (u *request) serveStale() bool {
 	c := u.cache
+	u.missing = nil
 	if u.withheld != nil && u.serveStaleWithPassword() {
 		return true
 	}
@@ -80,6 +106,9 @@ func (u *request) serveStale() bool {
 		if err := u.serve(e, stale); err == nil {
 			c.Gate.NoteStale(u.Target.Host, u.scope(), e.time)
 			return true
+		}
+		if d, err := blobs.ParseDigest(e.Digest); err == nil {
+			u.missing = append(u.missing, d)
 		}
 	}
 	return false
@@ -103,5 +132,7 @@ func (u *request) serveStaleWithPassword() bool {
 	}
 	full.failure = u.failure
 	full.recall()
-	return full.serveStale()
+	served := full.serveStale()
+	u.missing = append(u.missing, full.missing...)
+	return served
 }

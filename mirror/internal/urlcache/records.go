@@ -221,16 +221,23 @@ func (u *request) askPeers() {
 	u.ask(true, u.borrowable()...)
 }
 
-// ask waits longer after a failure, when the peers are the only source.
+// ask waits longer after a failure, if the peers are the only source.
 func (u *request) ask(borrowed bool, names ...blobs.Digest) {
 	for _, name := range names {
-		learn := u.learner(borrowed)
-		if u.failure == nil {
-			u.cache.Blobs.Consult(u.Context(), name, RecordKind, learn)
-			continue
+		learn, answered := u.learner(borrowed), false
+		take := func(from peer.AddrInfo, record []byte) bool {
+			answered = true
+			return learn(from, record)
 		}
-		for _, record := range u.cache.Blobs.AskPeers(u.Context(), name, RecordKind) {
-			learn(peer.AddrInfo{}, record)
+		if u.failure == nil || u.latest().Digest != "" {
+			u.cache.Blobs.Consult(u.Context(), name, RecordKind, take)
+		} else {
+			for _, record := range u.cache.Blobs.AskPeers(u.Context(), name, RecordKind) {
+				take(peer.AddrInfo{}, record)
+			}
+		}
+		if !answered {
+			u.missing = append(u.missing, name)
 		}
 	}
 }

@@ -34,8 +34,9 @@ type request struct {
 	known                                         []representation
 	turn                                          chan struct{} // nil unless it is this request's turn
 	hadTurn, sentHead, askedPeers, awaitedElected bool
-	lost                                          bool  // no host has the body of the latest response
-	failure                                       error // of the origin
+	lost                                          bool           // no host has the body of the latest response
+	missing                                       []blobs.Digest // the records and bodies that no peer has sent
+	failure                                       error          // of the origin
 }
 
 func (u *request) situation(latest representation) situation {

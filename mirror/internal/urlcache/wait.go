@@ -2,6 +2,7 @@ package urlcache
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"regexp"
 	"slices"
@@ -51,6 +52,13 @@ func (u *request) noteSilence(sent time.Time) {
 	u.cache.silent.Put(u.Target.Host, sent)
 }
 
+// noteReply ends the silence of the origin, unless the check has timed out.
+func (u *request) noteReply(r reply) {
+	if !errors.Is(r.err, origin.ErrTimeout) && !errors.Is(r.err, context.DeadlineExceeded) {
+		u.cache.silent.Remove(u.Target.Host)
+	}
+}
+
 // A pendingCheck is a check whose reply has not been taken.
 type pendingCheck struct {
 	sent    time.Time
@@ -74,20 +82,27 @@ func (u *request) startCheck() pendingCheck {
 func (u *request) check() error {
 	p := u.startCheck()
 	overdue := time.After(time.Until(u.standInTime(p.sent)))
+	standIn, backoff := u.clone(), peerBackoff
 	for {
 		select {
 		case r := <-p.replies:
+			u.noteReply(r)
 			return u.answer(r)
 		case <-u.Context().Done():
+			u.noteSilence(p.sent)
 			u.abandon(p)
 			return nil
 		case <-overdue:
 		}
 		u.noteSilence(p.sent)
 		u.endTurn()
-		if u.clone().serveStale() {
+		if standIn.serveStale() {
 			u.abandon(p)
 			return nil
+		}
+		if standIn.peerMayHelp() {
+			standIn.failure = origin.ErrTimeout
+			overdue = time.After(backoff.Next())
 		}
 	}
 }
@@ -96,9 +111,7 @@ func (u *request) check() error {
 // change or the failure. If nothing is stored, there is nothing to learn.
 func (u *request) abandon(p pendingCheck) {
 	timeout := lateTimeout - time.Since(p.sent)
-	if u.hasStored() {
-		u.noteSilence(p.sent)
-	} else {
+	if !u.hasStored() {
 		p.cancel(nil)
 	}
 	late := u.clone()
@@ -111,6 +124,7 @@ func (u *request) abandon(p pendingCheck) {
 
 // noteLate records what the reply to an abandoned check shows.
 func (u *request) noteLate(r reply) {
+	u.noteReply(r)
 	if r.err == nil {
 		r.Body.Close()
 	}
@@ -131,6 +145,7 @@ func (u *request) hasStored() bool {
 func (u *request) clone() *request {
 	other := *u
 	other.known = slices.Clone(u.known)
+	other.missing = nil
 	other.turn = nil
 	return &other
 }
