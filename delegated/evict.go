@@ -2,6 +2,7 @@ package delegated
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -95,6 +96,14 @@ type limitedConn struct {
 
 // ReadFrom exposes the ReadFrom of the underlying connection, which net/http needs for sendfile.
 func (c *limitedConn) ReadFrom(r io.Reader) (int64, error) { return io.Copy(c.Conn, r) }
+
+// CloseWrite exposes that of the underlying connection, which a tunnel needs.
+func (c *limitedConn) CloseWrite() error {
+	if tcp, ok := c.Conn.(*net.TCPConn); ok {
+		return tcp.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}
 
 func (c *limitedConn) Close() error {
 	err := c.Conn.Close()

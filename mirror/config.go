@@ -83,6 +83,7 @@ type Config struct {
 	// other names keeps web pages out, which could rebind theirs to the mirror's address.
 	Hosts []string
 	// Transport, if not nil, is used for all requests to origins. TLS settings then have no effect.
+	// Tunnels use its DialContext and Proxy, and fail unless it is an *http.Transport with the former.
 	Transport http.RoundTripper
 	// Limits, if not nil, limits the traffic with peers and the downloads from origins.
 	Limits *transfer.Limits

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/tunnel"
 )
 
 // byteCounter implements cache.Counter.
@@ -86,7 +87,7 @@ func (m *meter) forCache() cache.Meter {
 	return cache.Meter{Origin: &m.origin, Zone: &m.zone, Elsewhere: &m.elsewhere, Served: &m.served}
 }
 
-func (m *meter) register(r prometheus.Registerer, c *cache.Cache) error {
+func (m *meter) register(r prometheus.Registerer, c *cache.Cache, tunnels *tunnel.Server) error {
 	if r == nil {
 		return nil
 	}
@@ -104,6 +105,12 @@ func (m *meter) register(r prometheus.Registerer, c *cache.Cache) error {
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "tapestry_mirror_cache_bytes", Help: "Bytes in the mirror's cache.",
 		}, func() float64 { return float64(c.Bytes()) }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "tapestry_mirror_tunnels", Help: "Open tunnels from clients to origins.",
+		}, func() float64 { return float64(tunnels.Count()) }),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "tapestry_mirror_tunneled_bytes_total", Help: "Bytes that have passed through tunnels uncached, in both directions.",
+		}, func() float64 { return float64(tunnels.Bytes()) }),
 	} {
 		if err := r.Register(collector); err != nil {
 			return err

@@ -25,6 +25,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/internal/hub"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/registry"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/tunnel"
 )
 
 // App is the application under which blobs are published.
@@ -45,14 +46,15 @@ func (e *OriginError) Error() string { return (*origin.Error)(e).Error() }
 // Mirror is an http.Handler for the clients on this machine. See the package comment.
 type Mirror struct {
 	Claims
-	cfg    Config
-	hub    *url.URL
-	gate   *gate.Gate
-	cache  *cache.Cache
-	models *hub.Handler
-	meter  *meter
-	group  *job.Group
-	pins   *pins
+	cfg     Config
+	hub     *url.URL
+	gate    *gate.Gate
+	cache   *cache.Cache
+	models  *hub.Handler
+	tunnels *tunnel.Server
+	meter   *meter
+	group   *job.Group
+	pins    *pins
 
 	unshared atomic.Bool // see Status.UnsharedURLs
 }
@@ -85,7 +87,8 @@ func New(cfg Config) (*Mirror, error) {
 		return nil, fmt.Errorf("mirror: %w", err)
 	}
 	m.cache, m.models = m.gate.Cache, hub.New(m.gate, hubURL)
-	if err := m.meter.register(cfg.Metrics, m.cache); err != nil {
+	m.tunnels = tunnel.NewServer(m.gate, m.group, m.meter.countFailure)
+	if err := m.meter.register(cfg.Metrics, m.cache, m.tunnels); err != nil {
 		return nil, errors.Join(fmt.Errorf("mirror: %w", err), m.Close())
 	}
 	m.pins = newPins(m.gate, cfg.Folder)
@@ -105,7 +108,7 @@ func New(cfg Config) (*Mirror, error) {
 	return m, nil
 }
 
-// Close stops all downloads. They resume when they are requested after the next start.
+// Close ends all tunnels, and stops all downloads. These resume when they are requested after the next start.
 func (m *Mirror) Close() error {
 	m.group.Stop()
 	return m.gate.Close()
@@ -120,6 +123,14 @@ func (m *Mirror) Stream(ctx context.Context, g tapestry.GUID, s network.Stream) 
 func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if status, err := checkLimits(r); err != nil {
 		http.Error(w, "tapestry mirror: "+err.Error(), status)
+		return
+	}
+	if r.Method == http.MethodConnect {
+		m.tunnels.ServeHTTP(w, r)
+		return
+	}
+	if origin.HasLooped(r) {
+		http.Error(w, "tapestry mirror: "+origin.ErrLoop.Error(), http.StatusLoopDetected)
 		return
 	}
 	proxied := files.IsProxied(r) && (m.gate.ListsURL(r.URL) || !m.isAddressed(r))

@@ -16,6 +16,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/network"
+
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
@@ -372,6 +375,36 @@ func TestCheckedHitAsksOnlyOrigin(t *testing.T) {
 	})
 }
 
+// The peer's responses take longer than any request to it may while there is an origin.
+func TestURLWaitsForSlowPeerInOutage(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newWeb()
+		origin.add("/f", webFile{size: 1000, validator: "etag"})
+		all := webCluster(t, 2, origin)
+		all[0].fetch("GET", "/f", nil)
+		time.Sleep(5 * time.Second) // bubble: that of the test
+		origin.set(func() { origin.down = true })
+		began := time.Now()
+		all[0].node.Handle(mirror.App, congested{all[0].Mirror, began.Add(12 * time.Second)})
+		checkBody(t, "from the peer", all[1].fetch("GET", "/f", nil), origin.current("/f"))
+		began = time.Now()
+		if got := all[1].fetch("GET", "/unknown", nil); got.Code != http.StatusBadGateway || time.Since(began) > time.Second {
+			t.Errorf("a file that nobody has: %d after %v", got.Code, time.Since(began))
+		}
+	})
+}
+
+// congested is a mirror that answers no peer before some time.
+type congested struct {
+	*mirror.Mirror
+	until time.Time
+}
+
+func (c congested) Stream(ctx context.Context, g tapestry.GUID, s network.Stream) {
+	time.Sleep(time.Until(c.until)) // bubble: that of the test
+	c.Mirror.Stream(ctx, g, s)
+}
+
 func TestHeadIsAnsweredInOutage(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		origin := newWeb()
@@ -506,6 +539,7 @@ func TestURLTokenNeedsNoChallenge(t *testing.T) {
 			case r.URL.Host == "listed.example":
 				w.Header().Set("Content-Type", "text/html")
 			case r.URL.Path == "/page":
+				sleep(r, time.Second) // The mirror must ask only once.
 				http.Redirect(w, r, "https://listed.example/", http.StatusFound)
 			default:
 				io.WriteString(w, r.Header.Get("Authorization"))
@@ -519,8 +553,9 @@ func TestURLTokenNeedsNoChallenge(t *testing.T) {
 			if got := m.fetch("GET", "/f", header).Body.String(); (got == c.authorization) != c.sent {
 				t.Errorf("%v: the origin has seen %q", c, got)
 			}
-			if got := m.fetch("GET", "/page", header).Header().Get("Location"); (got == "https://listed.example/") != c.sent {
-				t.Errorf("%v: redirected to %q", c, got)
+			began := time.Now()
+			if got := m.fetch("GET", "/page", header).Header().Get("Location"); (got == "https://listed.example/") != c.sent || time.Since(began) > time.Second {
+				t.Errorf("%v: redirected to %q after %v", c, got, time.Since(began))
 			}
 		}
 	})
@@ -536,12 +571,12 @@ func TestURLPortsAndProxy(t *testing.T) {
 			"GET /http/files.example:443/f": 403, "POST /https/files.example:8080/f": 403, "GET /http/other.example/f": 403, "GET /http/[::1]:81/f": 403,
 			"GET /http/wild.example/f": 200, "GET /http/wild.example:8080/f": 403,
 			"GET http://files.example/f": 200, "GET http://files.example/v2/": 404, "GET http://other.example/f": 403, "GET http://files.example:8080/f": 403,
-			"GET http://127.0.0.1:5050/http/files.example/f": 200, "GET http://10.0.0.1/f": 403, "CONNECT files.example:443": 403,
+			"GET http://127.0.0.1:5050/http/files.example/f": 200, "GET http://10.0.0.1/f": 403,
 		} {
 			method, uri, _ := strings.Cut(request, " ")
 			got := httptest.NewRecorder()
 			m.ServeHTTP(got, httptest.NewRequest(method, uri, nil))
-			if text := got.Body.String(); got.Code != want || (want == 403 && !strings.Contains(text, "--mirror-origin ") && !strings.Contains(text, "/https/files.example/")) {
+			if text := got.Body.String(); got.Code != want || (want == 403 && !strings.Contains(text, "--mirror-origin ")) {
 				t.Errorf("%s: %d, %s; want %d", request, got.Code, text, want)
 			}
 		}

@@ -19,7 +19,7 @@ func IsURL(path string) bool {
 
 // IsProxied reports whether r is a request to a proxy, with an absolute URI.
 func IsProxied(r *http.Request) bool {
-	return r.Method == http.MethodConnect || (r.URL.IsAbs() && !strings.HasPrefix(r.RequestURI, "/") && r.RequestURI != "")
+	return r.URL.IsAbs() && !strings.HasPrefix(r.RequestURI, "/") && r.RequestURI != ""
 }
 
 // URLHandler serves /https/HOST/PATH and /http/HOST/PATH for the servers that the operator has
@@ -31,17 +31,17 @@ type URLHandler struct {
 
 // ServeHTTP implements http.Handler.
 func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if r.Method == http.MethodConnect {
-		http.Error(w, fmt.Sprintf("tapestry mirror: it cannot cache through a tunnel; use it as the proxy for http only, and ask it for /https/%.300s/PATH", strings.TrimSuffix(r.Host, ":443")), http.StatusForbidden)
-		return
-	}
 	target, err := parseTarget(r, h.Proxy)
 	if err != nil {
 		http.Error(w, "tapestry mirror: "+err.Error(), http.StatusBadRequest)
 		return
 	}
 	if !h.Gate.ListsURL(target) {
-		http.Error(w, fmt.Sprintf("%s is not among the mirror's origins; its operator can add it with --mirror-origin %[1]s", target.Host), http.StatusForbidden)
+		advice := gate.Unlisted(target.Host)
+		if !h.Proxy && urlcache.MayBeForOther(r.Header) {
+			advice += ", and if the password is for it, also with --mirror-private-origin " + target.Host
+		}
+		http.Error(w, advice, http.StatusForbidden)
 		return
 	}
 	r = r.WithContext(r.Context())

@@ -21,6 +21,11 @@ type urlGate struct{ *Gate }
 // the usual one of the scheme.
 func (g *Gate) ListsURL(u *url.URL) bool { return matchesURL(g.cfg.Origins, u) }
 
+// Unlisted explains the refusal of a host for which ListsURL is false.
+func Unlisted(host string) string {
+	return host + " is not among the mirror's origins; its operator can add it with --mirror-origin " + host
+}
+
 func matchesURL(patterns []string, u *url.URL) bool {
 	usual := map[string]string{"http": "80", "https": "443"}[u.Scheme]
 	host := net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), usual))

@@ -287,7 +287,7 @@ func (x *exchange) roundTrip(r *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	timer, start := time.AfterFunc(timeout, func() { cancel(ErrTimeout) }), time.Now()
 	sent := r.Clone(ctx)
-	sent.Header.Set("User-Agent", x.request.userAgent())
+	x.client.setUserAgent(sent, x.request.userAgent())
 	if x.request.Prepare != nil {
 		x.request.Prepare(sent)
 	}

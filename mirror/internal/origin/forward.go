@@ -41,7 +41,7 @@ func (f Forwarder) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	r = r.Clone(r.Context())
-	r.Header.Set("User-Agent", extendUserAgent(r.Header))
+	f.Client.setUserAgent(r, extendUserAgent(r.Header))
 	return transport.RoundTrip(r)
 }
 

@@ -32,6 +32,7 @@ func newTransport(config *tls.Config) *http.Transport {
 	dialer := net.Dialer{Timeout: connectTimeout, KeepAlive: 30 * time.Second, Control: refuseLinkLocal}
 	return &http.Transport{
 		Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext,
+		ProxyConnectHeader: http.Header{"User-Agent": {userAgent + " " + loopMark}}, OnProxyConnectResponse: detectLoop,
 		TLSClientConfig: config, TLSHandshakeTimeout: connectTimeout,
 		ForceAttemptHTTP2: true, HTTP2: &http.HTTP2Config{SendPingTimeout: 15 * time.Second},
 		DisableCompression: true, // digests and sizes refer to the stored bytes
