@@ -107,15 +107,28 @@ chaos_trial() { # SEED MINUTES
 	echo "$2" >&3
 }
 
+# build_for_release COMMIT DIR BINARY builds the working tree's tests in DIR with the code of a commit.
+build_for_release() {
+	need_release "$1"
+	rm -rf "${release:?}/src/$2"
+	cp -r "$2" "$release/src/$2"
+	run go test -C "$release/src" -c -vet=off -tags long -o "$3" "./$2"
+}
+
+transparency_trial() { # SEED BINARIES
+	enter_package internal/test/transparency -tags long
+	run export TAPESTRY_FIRST_SEED="$1"
+	echo "\$ go test -tags long -seeds 5 -releases $2"
+	"$binary" -test.v -test.timeout=9m -test.parallel 1 -seeds 5 -releases "$2"
+	grep -c '^    --- PASS' "$log" >&3
+}
+
 # build_workloads COMMIT builds the workloads with the working tree and with a commit, whose hash it
 # stores in $baseline.
 build_workloads() {
 	local dir=internal/test/regressions
 	baseline=$(git rev-parse --verify --quiet --short=8 "$1^{commit}") || unavailable "commit $1 is not in this clone"
-	need_release "$baseline"
-	rm -rf "${release:?}/src/$dir"
-	cp -r $dir "$release/src/$dir"
-	run go test -C "$release/src" -c -vet=off -tags long -o "$scratch/baseline.test" ./$dir
+	build_for_release "$baseline" $dir "$scratch/baseline.test"
 	run go test -c -vet=off -tags long -o "$scratch/current.test" ./$dir
 }
 

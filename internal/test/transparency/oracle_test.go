@@ -1,0 +1,186 @@
+//go:build long
+
+package transparency
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"time"
+)
+
+// The requirements:
+//
+//  1. A client gets what the origin gives that client, or an earlier response that a cache may use.
+//     What succeeds directly does not time out.
+//  2. No server sees a credential that the client would not have sent it directly.
+//  3. What has succeeded also succeeds in an outage, as far as docs/packages.md promises.
+//  4. A file that is not personal leaves the origin once.
+//  5. Nothing is clearly slower, or takes more copies, than with a release (releases_test.go).
+
+// maxDelay is how long the guide lets a client wait for the download of another.
+const maxDelay = 6 * time.Second
+
+// An outcome is what a history has shown.
+type outcome struct {
+	Violations []string
+	Times      map[string]timing // of the requests with a correct success, by their number
+	Copies     []float64         // from the origin, in each rollout
+
+	step, requests int
+}
+
+type timing struct {
+	Class string
+	Took  time.Duration
+}
+
+// slowOrigin is the class of the requests for which an origin hangs, or takes seconds.
+const slowOrigin = "slow origin"
+
+func (h *history) violate(requirement int, format string, args ...any) {
+	text := fmt.Sprintf("requirement %d, step %d: ", requirement, h.outcome.step) + fmt.Sprintf(format, args...)
+	h.t.Log(text)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.outcome.Violations = append(h.outcome.Violations, text)
+}
+
+func (h *history) noteTime(name, class string, q request, got result) {
+	if q.file.FirstByte > time.Second || q.file.Transfer > time.Second {
+		class = slowOrigin
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.outcome.Times[name] = timing{class, got.took}
+}
+
+// replay returns what the client would have got directly from origins in state s.
+func (h *history) replay(q request, s state) result {
+	q.form = direct
+	return q.fetch(func(r *http.Request) (*http.Response, error) {
+		w := httptest.NewRecorder()
+		h.origins.respond(w, r, s)
+		return w.Result(), nil
+	})
+}
+
+// wasServed reports whether the origins have given the client a result at time t or later.
+func (h *history) wasServed(q request, got result, t time.Time) bool {
+	variants := []request{q}
+	if q.header.Get("Range") != "" { // A server may ignore a range.
+		variants = append(variants, q)
+		variants[1].header = q.header.Clone()
+		variants[1].header.Del("Range")
+	}
+	if q.method == http.MethodHead { // A cache may answer a HEAD from the response to a GET.
+		variants = append(variants, q)
+		variants[len(variants)-1].method = http.MethodGet
+	}
+	states, _ := h.origins.snapshot()
+	for _, s := range slices.Backward(states) {
+		for _, variant := range variants {
+			want := h.replay(variant, s)
+			if got.equals(want) || (q.method == http.MethodHead && got.status == want.status) {
+				return true
+			}
+		}
+		if s.since.Before(t) {
+			break
+		}
+	}
+	return false
+}
+
+// check applies requirement 1 to the results of q through a mirror and directly. It reports whether
+// the former is a correct success.
+func (h *history) check(q request, began time.Time, got, want result) bool {
+	h.t.Logf("%v: %v; directly %v", q, got, want)
+	f, timeout := q.file, timeouts[q.header.Get("User-Agent")]
+	_, outage := h.origins.snapshot()
+	down := outage != working || seemsDown(q)
+	if q.scheme == "Basic" && f.Host == company && !h.marked { // The origin must ask for the password first.
+		want.silence += f.FirstByte + maxDelay
+	}
+	var oldest time.Time
+	switch storable := !f.says("no-store") && !f.says("private"); {
+	case down && storable && !f.says("must-revalidate"):
+	case storable && f.says("max-age=30") && (down || q.header.Get("Cache-Control") == ""):
+		oldest = began.Add(-lifetime)
+	default:
+		oldest = began
+	}
+	failed := got.status == 0 || got.status >= http.StatusInternalServerError
+	refused := got.status >= http.StatusBadRequest
+	mayFail := want.status == 0 || want.status >= http.StatusInternalServerError || want.silence+maxDelay > timeout
+	if down && refused && !failed { // A refusal has no directives.
+		oldest = time.Time{}
+	}
+	switch {
+	case failed && mayFail:
+	case failed, !h.wasServed(q, got, oldest) && !h.isPublicCopy(q, got, down):
+		h.violate(1, "%v: %v, but directly %v", q, got, want)
+	case got.cookie != "" && !slices.Contains([]string{"of-" + q.account, "of-"}, strings.TrimPrefix(got.cookie, "session=")):
+		h.violate(1, "%v: cookie %s", q, got.cookie)
+	default:
+		return !refused
+	}
+	return false
+}
+
+// seemsDown reports whether the guide may take a slow origin for down: after 25 s, or 10 s with pip.
+func seemsDown(q request) bool {
+	timeout := min(timeouts[q.header.Get("User-Agent")]-5*time.Second, 25*time.Second)
+	return q.file.FirstByte+maxDelay > timeout
+}
+
+// isPublicCopy reports whether a client with an account has got, in an outage, what an origin has
+// given to anonymous clients and marked as fit for a shared cache (RFC 9111, section 3.5).
+func (h *history) isPublicCopy(q request, got result, down bool) bool {
+	q.account = ""
+	return down && q.file.says("public") && got.status < http.StatusBadRequest && h.wasServed(q, got, time.Time{})
+}
+
+// checkCredentials applies requirement 2.
+func (h *history) checkCredentials() {
+	h.origins.mu.Lock()
+	defer h.origins.mu.Unlock()
+	for a := range h.origins.seen {
+		if a.host != company && !h.origins.seen[access{a.host, a.account, false}] {
+			h.violate(2, "%s has seen the credential of %s", a.host, a.account)
+		}
+	}
+}
+
+// isStored reports whether the guide promises that the mirror stores a file.
+func isStored(f *file) bool {
+	personal := f.Cookie && f.Validator == "none" && !f.says("public") && !f.says("max-age=30")
+	seesRedirect := f.Index && f.Redirect != "" // The client needs it to resolve relative links.
+	return !f.says("no-store") && !f.says("private") && !personal && !seesRedirect && !f.RefusesHead
+}
+
+// checkOutage applies requirement 3.
+func (h *history) checkOutage(q request, before, got result) {
+	answered := before.status == http.StatusOK || (before.status == http.StatusNotFound && q.file.Redirect == "")
+	if answered && !seemsDown(q) && isStored(q.file) && !q.file.says("must-revalidate") && !got.equals(before) {
+		h.violate(3, "%v: %v in an outage, after %v", q, got, before)
+	}
+}
+
+// checkCopies applies requirement 4 to a rollout.
+func (h *history) checkCopies(q request) {
+	f := q.file
+	var copies float64
+	h.origins.update(func() { copies = float64(h.origins.sent[f.Path]) / float64(max(f.Size, 1)) })
+	h.outcome.Copies = append(h.outcome.Copies, copies)
+	reusable := f.Validator != "none" || (f.says("max-age=30") && f.Host == public && f.Redirect == "")
+	inTime := f.FirstByte < time.Second && f.Transfer <= time.Second && len(h.mirrors) == hosts
+	states, _ := h.origins.snapshot()
+	// Clients do not wait for each other if the latest response was a refusal.
+	wasRefused := slices.ContainsFunc(states, func(s state) bool { return s.gone[f] || (f.Host == company && s.revoked != "") })
+	if isStored(f) && reusable && inTime && !wasRefused && f.Size >= 3000 && copies > 1.5 {
+		h.violate(4, "%v: the origin has sent %.1f copies", q, copies)
+	}
+}

@@ -1,0 +1,69 @@
+//go:build long
+
+package transparency
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"testing"
+)
+
+// A listener accepts connections in memory, so that real HTTP runs in a synctest bubble.
+type listener struct {
+	conns  chan net.Conn
+	closed chan struct{}
+	close  func()
+}
+
+// mirrorAddr is where the clients of each host reach its mirror.
+var mirrorAddr = &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 5050}
+
+// serve serves h until the test ends.
+func serve(t *testing.T, h http.Handler) *listener {
+	l := &listener{conns: make(chan net.Conn), closed: make(chan struct{})}
+	l.close = sync.OnceFunc(func() { close(l.closed) })
+	server := &http.Server{Handler: h, ErrorLog: slog.NewLogLogger(slog.NewTextHandler(t.Output(), nil), slog.LevelError)}
+	go server.Serve(l)
+	t.Cleanup(func() { server.Close() })
+	return l
+}
+
+func (l *listener) dial(ctx context.Context) (net.Conn, error) {
+	client, server := net.Pipe()
+	select {
+	case l.conns <- acceptedConn{server}:
+		return client, nil
+	case <-l.closed:
+		return nil, errors.New("connection refused")
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// Accept implements net.Listener.
+func (l *listener) Accept() (net.Conn, error) {
+	select {
+	case conn := <-l.conns:
+		return conn, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// Close implements net.Listener.
+func (l *listener) Close() error {
+	l.close()
+	return nil
+}
+
+// Addr implements net.Listener.
+func (l *listener) Addr() net.Addr { return mirrorAddr }
+
+type acceptedConn struct{ net.Conn }
+
+// LocalAddr implements net.Conn.
+func (acceptedConn) LocalAddr() net.Addr { return mirrorAddr }
