@@ -55,7 +55,7 @@ func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(c
 func play(t *testing.T, seed uint64) outcome {
 	rng := rand.New(rand.NewPCG(seed, 136))
 	h := &history{t: t, rng: rng, peers: pick(rng, "near", "near", "far", "slow"), scheme: pick(rng, "Basic", "Basic", "Bearer", "Bearer", "Private-Token")}
-	h.outcome.Times = map[string]timing{}
+	h.outcome.Times, h.outcome.Copies = map[string]timing{}, map[int]float64{}
 	h.origins = &origins{refusal: pick(rng, 401, 401, 404, 200), sent: map[string]int{}, seen: map[access]bool{}}
 	h.marked = h.scheme == "Basic" && (h.origins.refusal != 401 || rng.IntN(2) == 0)
 	t.Logf("peers are %s; %s credentials; anonymous clients get %d; marked: %t", h.peers, h.scheme, h.origins.refusal, h.marked)
@@ -268,6 +268,7 @@ func (h *history) rollOut() {
 		all = append(all, q)
 	}
 	h.origins.update(func() { clear(h.origins.sent) })
+	correct := len(h.outcome.Times)
 	if h.rng.IntN(2) == 0 {
 		h.send("request", all...)
 	} else {
@@ -276,7 +277,7 @@ func (h *history) rollOut() {
 			wait(time.Second)
 		}
 	}
-	h.checkCopies(first)
+	h.checkCopies(first, len(h.outcome.Times)-correct == len(all))
 }
 
 // outage sends a request, and repeats it beside another while the origins are down.
@@ -300,7 +301,7 @@ func (h *history) installInOutage() {
 	var all []request
 	for _, f := range h.origins.files[ordinaryFiles:] {
 		q := h.plain(f)
-		q.mirror = 0
+		q.mirror, q.form = 0, byPath // Release 0.8.0 is no proxy, and would have less to transfer.
 		all = append(all, q)
 	}
 	before := h.send("installation", all...)

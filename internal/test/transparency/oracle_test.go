@@ -27,7 +27,7 @@ const maxDelay = 6 * time.Second
 type outcome struct {
 	Violations []string
 	Times      map[string]timing // of the requests with a correct success, by their number
-	Copies     []float64         // from the origin, in each rollout
+	Copies     map[int]float64   // from the origin in a rollout, by step
 
 	step, requests int
 }
@@ -170,11 +170,14 @@ func (h *history) checkOutage(q request, before, got result) {
 }
 
 // checkCopies applies requirement 4 to a rollout.
-func (h *history) checkCopies(q request) {
+func (h *history) checkCopies(q request, allServed bool) {
 	f := q.file
 	var copies float64
 	h.origins.update(func() { copies = float64(h.origins.sent[f.Path]) / float64(max(f.Size, 1)) })
-	h.outcome.Copies = append(h.outcome.Copies, copies)
+	h.t.Logf("the origin has sent %.1f copies of %s", copies, f.Path)
+	if allServed && f.FirstByte < time.Second && f.Size > 0 { // A stale response would take no copy.
+		h.outcome.Copies[h.outcome.step] = copies
+	}
 	reusable := f.Validator != "none" || (f.says("max-age=30") && f.Host == public && f.Redirect == "")
 	inTime := f.FirstByte < time.Second && f.Transfer <= time.Second && len(h.mirrors) == hosts
 	states, _ := h.origins.snapshot()

@@ -88,13 +88,13 @@ func compare(current outcome, releases []outcome) map[string]string {
 			}
 		}
 		var before, now float64
-		for j, copies := range current.Copies {
-			if old.Copies[j] >= 1 { // Otherwise that release has failed.
-				before, now = before+old.Copies[j], now+copies
+		for step, copies := range current.Copies {
+			if n := old.Copies[step]; n >= 1 { // Otherwise the clients have bypassed that release.
+				before, now = before+n, now+copies
 			}
 		}
 		if now > before*3/2+1 {
-			losses[fmt.Sprintf("copies, against release %d", i)] = fmt.Sprintf("%.1f instead of %.1f", current.Copies, old.Copies)
+			losses[fmt.Sprintf("copies, against release %d", i)] = fmt.Sprintf("%v instead of %v", current.Copies, old.Copies)
 		}
 	}
 	return losses

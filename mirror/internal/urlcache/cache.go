@@ -62,9 +62,9 @@ type Cache struct {
 	changedLate *recent.Map[blobs.Digest, struct{}]       // an abandoned check has shown another version
 
 	challenged *recent.Map[challenge, struct{}]
-	silent     *recent.Map[string, time.Time] // since when a host has answered no check
-	noHead     *recent.Map[string, struct{}]  // hosts at which a HEAD has failed
-	advised    *recent.Map[string, struct{}]  // hosts that the log has named
+	silent     *recent.Map[string, time.Time]   // since when a host has answered no check
+	heads      *recent.Map[string, headSupport] // by host
+	advised    *recent.Map[string, struct{}]    // hosts that the log has named
 }
 
 const maxEntries = 10_000 // of each map
@@ -77,7 +77,7 @@ func New(group *job.Group, cfg Config) *Cache {
 		unshared:    recent.NewMap[blobs.Digest, struct{}](maxEntries, time.Minute),
 		challenged:  recent.NewMap[challenge, struct{}](maxEntries, 24*time.Hour),
 		silent:      recent.NewMap[string, time.Time](maxEntries, time.Minute),
-		noHead:      recent.NewMap[string, struct{}](maxEntries, time.Minute),
+		heads:       recent.NewMap[string, headSupport](maxEntries, time.Minute),
 		changedLate: recent.NewMap[blobs.Digest, struct{}](maxEntries, 24*time.Hour),
 		advised:     recent.NewMap[string, struct{}](maxEntries, 24*time.Hour),
 	}

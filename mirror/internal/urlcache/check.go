@@ -76,12 +76,15 @@ func (u *request) checkHead() bool {
 	defer cancel()
 	r := u.send(ctx, http.MethodHead)
 	u.noteReply(r)
-	if r.err != nil {
-		u.cache.noHead.Put(u.Target.Host, struct{}{})
-		return false
+	switch {
+	case r.err == nil:
+		r.Body.Close()
+	case ctx.Err() != nil:
+		u.cache.heads.Put(u.Target.Host, headIsSlow)
+	case !origin.Missing(r.err) && origin.Status(r.err) != http.StatusUnauthorized:
+		u.cache.heads.Put(u.Target.Host, headFails)
 	}
-	r.Body.Close()
-	if r.asked == nil {
+	if r.err != nil || r.asked == nil {
 		return false
 	}
 	confirmed := r.StatusCode == http.StatusNotModified && u.confirms(r.Header, *r.asked)

@@ -22,6 +22,15 @@ const (
 	serveStale                 // the origin has failed
 )
 
+// A headSupport is how an origin has recently responded to a HEAD.
+type headSupport int
+
+const (
+	headWorks  headSupport = iota
+	headFails              // a GET checks this host's copy
+	headIsSlow             // asking the peers adds little to the origin's delay
+)
+
 // A situation is what a request knows.
 type situation struct {
 	method       string
@@ -35,7 +44,7 @@ type situation struct {
 
 	private  bool // peers are believed
 	unshared bool // the resource has just been of no use to others
-	noHead   bool // the origin has just failed at a HEAD
+	head     headSupport
 
 	hadTurn, sentHead, askedPeers, awaitedElected, failed bool
 }
@@ -58,9 +67,9 @@ func decide(s situation) action {
 		return serveChecked
 	case shared && !s.hadTurn:
 		return awaitTurn
-	case checkable && s.private && shared && !s.sentHead && !s.noHead:
+	case checkable && s.private && shared && !s.sentHead && s.head == headWorks:
 		return checkHead
-	case checkable && (!s.sentHead || s.noHead), held && !checkable && s.latest.Lifetime == 0:
+	case checkable && (!shared || s.head == headFails), held && !checkable && s.latest.Lifetime == 0:
 		return check
 	case s.private && !s.askedPeers && !s.unshared:
 		return askPeers

@@ -229,7 +229,9 @@ func (u *request) ask(borrowed bool, names ...blobs.Digest) {
 			answered = true
 			return learn(from, record)
 		}
-		if u.failure == nil || u.latest().Digest != "" {
+		latest := u.latest()
+		hasAnswer := latest.Digest != "" || (latest.Status != 0 && u.Method == http.MethodHead)
+		if u.failure == nil || hasAnswer {
 			u.cache.Blobs.Consult(u.Context(), name, RecordKind, take)
 		} else {
 			for _, record := range u.cache.Blobs.AskPeers(u.Context(), name, RecordKind) {
