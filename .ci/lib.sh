@@ -78,8 +78,16 @@ go_install() { GOBIN=$PWD go install "$1"; }
 # need_conda COMMAND PACKAGE… puts COMMAND on the PATH. If it is missing, micromamba installs the
 # packages from conda-forge into the cache.
 need_conda() {
-	! have "$1" || return 0
-	have micromamba || unavailable "$1 is missing, and so is micromamba, which installs it (conda-forge: ${*:2})"
+	have "$1" || install_conda "$@"
+}
+
+# need_conda_version COMMAND REGEXP PACKAGE… also installs them unless COMMAND --version matches.
+need_conda_version() {
+	[[ $("$1" --version 2>&1) =~ $2 ]] || install_conda "$1" "${@:3}"
+}
+
+install_conda() {
+	have micromamba || unavailable "$1 is missing or too old, and micromamba, which installs it, is missing (conda-forge: ${*:2})"
 	cached "$1" "${*:2}" micromamba create --yes --quiet --prefix ./env --override-channels --channel conda-forge "${@:2}" ||
 		unavailable "micromamba could not install ${*:2}"
 	PATH=$cached/env/bin:$PATH

@@ -72,6 +72,7 @@ func play(t *testing.T, seed uint64) outcome {
 			h.installInOutage()
 		case crashAt:
 			h.crash()
+			h.outcome.crashed = true
 			h.mirrors = h.mirrors[:hosts-1]
 		}
 		pick(rng, events...)()

@@ -30,6 +30,7 @@ type outcome struct {
 	Copies     map[int]float64   // from the origin in a rollout, by step
 
 	step, requests int
+	crashed        bool
 }
 
 type timing struct {

@@ -76,7 +76,11 @@ func compare(current outcome, releases []outcome) map[string]string {
 	losses, waitsLonger := map[string]string{}, 0
 	for i, old := range releases {
 		for class, sum := range sumTimes(current, old) {
-			if sum.current <= sum.old*3/2+time.Duration(sum.count)*100*ms {
+			slack := time.Duration(sum.count) * 100 * ms
+			if current.crashed { // The releases differ in which request is the first to meet the dead peer.
+				slack += 4 * time.Second
+			}
+			if sum.current <= sum.old*3/2+slack {
 				continue
 			}
 			// Release 0.8.0 took a slow origin for down, so only a loss against all releases counts.
