@@ -105,6 +105,14 @@ func (c *limitedConn) CloseWrite() error {
 	return errors.ErrUnsupported
 }
 
+// SetLinger exposes that of the underlying connection, with which a tunnel passes on a reset.
+func (c *limitedConn) SetLinger(seconds int) error {
+	if tcp, ok := c.Conn.(*net.TCPConn); ok {
+		return tcp.SetLinger(seconds)
+	}
+	return errors.ErrUnsupported
+}
+
 func (c *limitedConn) Close() error {
 	err := c.Conn.Close()
 	c.listener.mu.Lock()

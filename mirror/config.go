@@ -162,6 +162,9 @@ func isHubURL(u *url.URL) bool {
 func hostPatterns(patterns []string) (all []string, err error) {
 	for _, pattern := range patterns {
 		if host, err := origin.ParseHost(pattern); err == nil {
+			if host != strings.ToLower(pattern) { // A URL may have this other name of Docker Hub.
+				all = append(all, strings.ToLower(pattern))
+			}
 			pattern = host
 		} else if _, err := path.Match(pattern, ""); err != nil || pattern == "" || strings.ContainsAny(pattern, "/@ ") {
 			return nil, fmt.Errorf("%q: want a host name without a scheme or path, such as docker.io or *.example.org", pattern)

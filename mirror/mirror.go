@@ -87,7 +87,7 @@ func New(cfg Config) (*Mirror, error) {
 		return nil, fmt.Errorf("mirror: %w", err)
 	}
 	m.cache, m.models = m.gate.Cache, hub.New(m.gate, hubURL)
-	m.tunnels = tunnel.NewServer(m.gate, m.group, m.meter.countFailure)
+	m.tunnels = tunnel.NewServer(m.gate, m.group, cfg.Limits, m.meter.countFailure)
 	if err := m.meter.register(cfg.Metrics, m.cache, m.tunnels); err != nil {
 		return nil, errors.Join(fmt.Errorf("mirror: %w", err), m.Close())
 	}
@@ -162,14 +162,15 @@ func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // proxy is also configured for the mirror. Other servers have paths such as /v2/ too.
 func (m *Mirror) isAddressed(r *http.Request) bool {
 	local, isTCP := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
-	if !m.acceptsHost(r) || (isTCP && cmp.Or(r.URL.Port(), "80") != strconv.Itoa(local.Port)) {
+	switch {
+	case !m.acceptsHost(r):
 		return false
-	}
-	if files.IsURL(r.URL.Path) || slices.Contains(m.cfg.Hosts, r.URL.Hostname()) { // perhaps through a NAT
+	case files.IsURL(r.URL.Path) && r.URL.Port() != "": // The path names its origin, and a NAT may have changed the port.
 		return true
-	}
-	if !isTCP {
+	case !isTCP || cmp.Or(r.URL.Port(), "80") != strconv.Itoa(local.Port):
 		return false
+	case slices.Contains(m.cfg.Hosts, r.URL.Hostname()):
+		return true
 	}
 	addrs, _ := net.DefaultResolver.LookupIP(r.Context(), "ip", r.URL.Hostname()) // An unknown name is another's.
 	return slices.ContainsFunc(addrs, local.IP.Equal)

@@ -98,7 +98,7 @@ func tunnelMachine(t *testing.T, proxy string, serve func(address string, conn d
 		return url.Parse(proxy)
 	}
 	return webCluster(t, 1, nil, append(change, func(cfg *mirror.Config) {
-		cfg.Transport, cfg.Origins = transport, append(cfg.Origins, "*.wild.example:8443", "169.254.*", "0.0.0.0")
+		cfg.Transport, cfg.Origins = transport, append(cfg.Origins, "*.wild.example:8443", "169.254.*", "0.0.0.0", "[2001:db8::1]", "registry-1.docker.io")
 	})...)[0]
 }
 
@@ -125,6 +125,7 @@ func TestTunnelLeadsToListedOriginsOnly(t *testing.T) {
 		var carried int
 		for address, want := range map[string]string{
 			"files.example:443": "200", "FILES.example:80": "200", "a.wild.example:8443": "200",
+			"[2001:db8::1]:443": "200", "b:443": "403", "registry-1.docker.io:443": "200",
 			"files.example:22": "403 .* --mirror-origin files.example:22", "other.example:443": "403 .* --mirror-origin other.example",
 			"a.wild.example:443": "403 .* --mirror-origin a.wild.example", "files.example:0443": "403", "127.0.0.1:5050": "403",
 			"files.example": "400", "user@files.example:443": "400", "files.example:443/path": "400", "/": "400",
@@ -179,10 +180,34 @@ func TestTunnelsAreLimitedAndEnd(t *testing.T) {
 		io.WriteString(busy, "a byte")
 		time.Sleep(2 * time.Second) // bubble: that of the test
 		expect("idle", 1)
+		hung := tunnelMachine(t, "", func(string, duplex) { time.Sleep(time.Minute) }) // bubble: that of the test
+		gone, _, _ := hung.connect(t, "files.example:443", "")
+		gone.Close()
+		time.Sleep(31 * time.Second) // bubble: that of the test
+		if hung.metric(t, "tapestry_mirror_tunnels") != 0 {
+			t.Error("a tunnel outlasts its client")
+		}
+		time.Sleep(time.Minute) // bubble: that of the test
 		m.Close()
 		expect("closed", 0)
 		if rest, err := io.ReadAll(in); len(rest) > 0 || err != nil {
 			t.Errorf("after the shutdown: %q, %v", rest, err)
+		}
+	})
+}
+
+// An origin may refuse an upload without reading it.
+func TestTunnelDeliversEarlyResponse(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		m := tunnelMachine(t, "", func(_ string, conn duplex) {
+			conn.in.Close()
+			time.Sleep(time.Second) // bubble: that of the test
+			io.WriteString(conn, "too large")
+		})
+		conn, _, in := m.connect(t, "files.example:443", "")
+		conn.Write(make([]byte, 1<<20))
+		if got, _ := io.ReadAll(in); string(got) != "too large" {
+			t.Errorf("got %q", got)
 		}
 	})
 }

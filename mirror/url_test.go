@@ -593,7 +593,7 @@ func TestProxyDoesNotAnswerForOtherServers(t *testing.T) {
 		})[0]
 		ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 5050})
 		for uri, own := range map[string]bool{
-			"10.0.0.1:5050/v2/": true, "mirror.example:5050/v2/": true, "host.docker.internal:5050/http/files.example/f": true,
+			"10.0.0.1:5050/v2/": true, "mirror.example:5050/v2/": true, "host.docker.internal:8050/http/files.example/f": true,
 			"10.0.0.2:5050/v2/": false, "10.0.0.1:5000/v2/": false, "team/v2/a/manifests/1": false, "team.corp.example/v2/": false,
 			"team/hf/api/models/a/b": false, "team/http/files.example/f": false, "rebound.example:5050/http/files.example/f": false,
 		} {

@@ -38,7 +38,9 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if !h.Gate.ListsURL(target) {
 		advice := gate.Unlisted(target.Host)
-		if !h.Proxy && urlcache.MayBeForOther(r.Header) {
+		if h.Proxy {
+			advice += ", or the client can put it into no_proxy"
+		} else if urlcache.MayBeForOther(r.Header) {
 			advice += ", and if the password is for it, also with --mirror-private-origin " + target.Host
 		}
 		http.Error(w, advice, http.StatusForbidden)

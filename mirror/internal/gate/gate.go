@@ -221,8 +221,11 @@ func (g *Gate) Lists(host string) bool { return matchesHost(g.cfg.Origins, host)
 
 func matchesHost(patterns []string, host string) bool {
 	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		if address, _, _ := strings.Cut(pattern, "]"); strings.HasPrefix(address, "[") && strings.Contains(address, ":") {
+			pattern = `\` + pattern // An IPv6 address is not a character class.
+		}
 		matched, _ := path.Match(pattern, strings.ToLower(host))
-		return matched || pattern == strings.ToLower(host) // an IPv6 address is not a character class
+		return matched
 	})
 }
 

@@ -3,21 +3,17 @@
 package tunnel
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/gate"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 const (
@@ -26,6 +22,8 @@ const (
 	// idleTimeout ends a tunnel without bytes in either direction. An origin may take as long to
 	// begin a download.
 	idleTimeout = 5 * time.Minute
+	// closingTimeout replaces it once one direction has ended, because the client may have gone.
+	closingTimeout = 30 * time.Second
 	// writeTimeout is how long a client may take to accept the response.
 	writeTimeout = 10 * time.Second
 )
@@ -34,6 +32,7 @@ const (
 type Server struct {
 	gate   *gate.Gate
 	group  *job.Group
+	limits *transfer.Limits
 	failed func(host, reason string)
 	log    origin.LimitedLog
 	slots  chan struct{}
@@ -41,8 +40,8 @@ type Server struct {
 }
 
 // NewServer returns a server whose tunnels end with group. It calls failed if an origin is unreachable.
-func NewServer(g *gate.Gate, group *job.Group, failed func(host, reason string)) *Server {
-	return &Server{gate: g, group: group, failed: failed, log: origin.NewLimitedLog(), slots: make(chan struct{}, maxTunnels)}
+func NewServer(g *gate.Gate, group *job.Group, limits *transfer.Limits, failed func(host, reason string)) *Server {
+	return &Server{gate: g, group: group, limits: limits, failed: failed, log: origin.NewLimitedLog(), slots: make(chan struct{}, maxTunnels)}
 }
 
 // Count returns the number of tunnels.
@@ -59,9 +58,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.refuse(w, refusal)
 		return
 	}
-	ctx, cancel := job.WithCancelOf(r.Context(), s.group.Context())
-	defer cancel()
-	server, err := s.gate.Origin.Dial(ctx, target, r.Header)
+	// The request's context would also end if the client closed only its direction.
+	server, err := s.gate.Origin.Dial(s.group.Context(), target, r.Header)
 	if err != nil {
 		<-s.slots
 		s.failed(entryFor(target), "no answer")
@@ -135,46 +133,4 @@ func (s *Server) refuse(w http.ResponseWriter, f *failure) {
 	defer client.Close()
 	_ = client.SetWriteDeadline(time.Now().Add(writeTimeout)) // It fails only if the client has gone.
 	fmt.Fprintf(client, "HTTP/1.1 %d %s\r\nConnection: close\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n\r\n%[2]s\n", f.status, text, len(text)+1)
-}
-
-// splice confirms the tunnel, and copies in both directions until both have ended. early is what the
-// client has sent before the confirmation.
-func (s *Server) splice(client, server net.Conn, early string) {
-	abort := func() {
-		client.Close()
-		server.Close()
-	}
-	defer abort()
-	defer context.AfterFunc(s.group.Context(), abort)()
-	idle := time.AfterFunc(idleTimeout, abort)
-	defer idle.Stop()
-	if _, err := io.WriteString(client, "HTTP/1.1 200 Connection established\r\n\r\n"); err != nil {
-		return
-	}
-	relay := func(to net.Conn, from io.Reader) {
-		_, err := io.Copy(writerFunc(func(p []byte) (int, error) {
-			idle.Reset(idleTimeout)
-			s.bytes.Add(int64(len(p)))
-			return to.Write(p)
-		}), from)
-		if err != nil || closeWrite(to) != nil {
-			abort()
-		}
-	}
-	var directions sync.WaitGroup
-	directions.Go(func() { relay(server, io.MultiReader(strings.NewReader(early), client)) })
-	relay(client, server)
-	directions.Wait()
-}
-
-type writerFunc func([]byte) (int, error)
-
-// Write implements io.Writer.
-func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
-
-func closeWrite(conn net.Conn) error {
-	if half, ok := conn.(interface{ CloseWrite() error }); ok {
-		return half.CloseWrite()
-	}
-	return errors.ErrUnsupported
 }
