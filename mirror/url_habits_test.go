@@ -94,8 +94,8 @@ func TestPersonalURLStaysPersonal(t *testing.T) {
 		for _, size := range []int{10, 300_000} {
 			for i, c := range [][2]string{{"must-revalidate", ""}, {"s-maxage=0", `"date"`}, {"public", ""}} {
 				vendor = stampingVendor(size+i, c[0], c[1])
-				for j, name := range []string{"a", "b", "c", ""} {
-					got := all[j/2].fetch("GET", fmt.Sprint("/", size+i), customer(name))
+				for j, name := range []string{"a", "b", "c", "", "d"} {
+					got := all[min(j/2, 1)].fetch("GET", fmt.Sprint("/", size+i), customer(name))
 					checkBody(t, fmt.Sprint(size, c, name), got, []byte(stamped(size+i, name)))
 					time.Sleep(time.Second) // bubble: that of the test
 				}

@@ -558,6 +558,9 @@ func TestURLTokenNeedsNoChallenge(t *testing.T) {
 				t.Errorf("%v: redirected to %q after %v", c, got, time.Since(began))
 			}
 		}
+		npm := http.Header{"User-Agent": {"npm/11"}, "Authorization": {"Bearer a"}, "Pacote-Req-Type": {"tarball"}}
+		checkBody(t, "a package", m.fetch("GET", "/a/-/a-1.0.0.tgz", npm), []byte("Bearer a"))
+		checkBody(t, "a dependency by URL", m.fetch("GET", "/a-1.0.0.tgz", npm), nil)
 	})
 }
 

@@ -79,8 +79,8 @@ func (s *session) sendRecord(kind string, d Digest) error {
 	return s.reply(http.StatusPartialContent, header, bytes.NewReader(record), int64(len(record)))
 }
 
-// IsAnnounced is like OnPeers, but allows for a lookup over a congested link.
-func (c *Cache) IsAnnounced(ctx context.Context, d Digest) bool {
+// MayBeOnPeers is like OnPeers, but waits longer, and also reports true if the lookup times out.
+func (c *Cache) MayBeOnPeers(ctx context.Context, d Digest) bool {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	for _, err := range c.peers.node.LocateObject(ctx, guid(d), c.peers.app, tapestry.Limit(1), tapestry.Without(c.peers.node.ID())) {
@@ -88,7 +88,7 @@ func (c *Cache) IsAnnounced(ctx context.Context, d Digest) bool {
 			return true
 		}
 	}
-	return ctx.Err() != nil // The lookup may succeed later.
+	return ctx.Err() != nil
 }
 
 // OnPeers reports whether a peer announces d.

@@ -40,7 +40,7 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		advice := gate.Unlisted(target.Host)
 		if h.Proxy {
 			advice += ", or the client can put it into no_proxy"
-		} else if urlcache.MayBeForOther(r.Header) {
+		} else if urlcache.MayBeForOther(r) {
 			advice += ", and if the password is for it, also with --mirror-private-origin " + target.Host
 		}
 		http.Error(w, advice, http.StatusForbidden)
@@ -55,7 +55,7 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		r.Header.Del("Authorization")
 	}
 	links := links{gate: h.Gate, base: target, proxied: h.Proxy}
-	links.hasToken = r.Header.Get("Authorization") != "" && !urlcache.MayBeForOther(r.Header)
+	links.hasToken = r.Header.Get("Authorization") != "" && !urlcache.MayBeForOther(r)
 	if f := formatFor(r, target); f != nil && !h.Proxy {
 		index := newIndexWriter(w, r, f, links)
 		defer index.finish()

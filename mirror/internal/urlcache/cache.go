@@ -101,7 +101,7 @@ func (u *request) run() error {
 		latest := u.latest()
 		next := decide(u.situation(latest))
 		switch next {
-		case passThrough:
+		case relay:
 			return u.relay()
 		case serveFresh, serveChecked:
 			if err := u.serveKnown(latest, next); err == nil {

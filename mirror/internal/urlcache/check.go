@@ -15,7 +15,7 @@ import (
 
 // originRequest returns a request with the given headers. Other hosts get no credentials.
 func (u *request) originRequest(header http.Header) origin.Request {
-	portable := func(name string) bool { return impersonal.MatchString(name) || strings.HasPrefix(name, "If-") }
+	portable := func(name string) bool { return harmless.MatchString(name) || strings.HasPrefix(name, "If-") }
 	return origin.Request{Method: u.Method, URL: u.Target.String(), Header: header, Listed: u.cache.Gate.ListsURL, Portable: portable}
 }
 
@@ -24,6 +24,7 @@ func (u *request) validatorFor(target string) (representation, bool) {
 	e := u.latest()
 	if e.Target != target && e.hasBody() {
 		other, _ := load(u.cache.Records, u.replacedName(e.Variant, target))
+		other, _ = u.vet(other)
 		for _, known := range u.known {
 			if known.Target == target && u.selects(known) && known.time.After(other.time) {
 				other = known

@@ -3,6 +3,7 @@ package urlcache
 import (
 	"net/http"
 
+	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/httpcache"
 )
 
@@ -15,21 +16,27 @@ func wasConfusable(response http.Header) bool {
 	return httpcache.Public(response) && httpcache.Validator(response) != "" && !httpcache.Impersonal(response)
 }
 
-// isDoubtful reports whether e is such a record. It never saves a download.
+// isDoubtful reports whether e is such a record.
 func (e representation) isDoubtful() bool {
-	return !e.Own && e.Status == http.StatusOK && wasConfusable(e.Header)
+	return e.Format < recordFormat && e.Status == http.StatusOK && wasConfusable(e.Header)
 }
 
-// mayBeOfOther reports whether the client must not get a record even in an outage. An anonymous one
-// may get a doubtful record, unless its version has been downloaded with credentials.
-func (u *request) mayBeOfOther(e representation) bool {
+// vet returns e as a record of this release, unless it may have the file of another principal. A
+// doubtful record is safe only if release 0.9.0 has downloaded its file anonymously. That release
+// confused only large files with anonymous ones, and its version record says who has asked.
+func (u *request) vet(e representation) (_ representation, ok bool) {
 	if !e.isDoubtful() {
-		return false
+		return e, true
 	}
-	if u.hasCredentials {
-		return true
-	}
-	e.Validator = httpcache.Validator(e.Header)
+	wasAnonymous := func(e representation) bool { return !e.Credentialed && !e.Checked }
 	version, _ := load(u.cache.Records, u.nameOf(versionRecord, u.anonymous, e.identity()))
-	return version.Credentialed && version.Digest == e.Digest
+	ok = e.Size <= cache.SmallBlob
+	if version.Digest == e.Digest {
+		ok = wasAnonymous(version)
+	}
+	if !ok || !wasAnonymous(e) {
+		return representation{}, false
+	}
+	e.Format = recordFormat
+	return e, true
 }

@@ -11,7 +11,7 @@ import (
 type action int
 
 const (
-	passThrough  action = iota // the client's request goes to the origin
+	relay        action = iota // the client's request goes to the origin
 	serveFresh                 // the origin's headers allow a stored response, from here or a peer
 	serveChecked               // the origin has confirmed it since the client has arrived
 	awaitTurn                  // one client of this host goes on at a time
@@ -58,7 +58,7 @@ func decide(s situation) action {
 	shared := s.method == http.MethodGet && isWhole(s.header) && !s.unshared && !s.lost && s.latest.Status <= http.StatusOK
 	switch {
 	case s.opaque || (s.method != http.MethodGet && s.method != http.MethodHead):
-		return passThrough
+		return relay
 	case s.failed:
 		return serveStale
 	case usable && httpcache.Satisfies(s.header, s.latest.ageAt(s.now), s.latest.Lifetime):
@@ -69,7 +69,9 @@ func decide(s situation) action {
 		return awaitTurn
 	case checkable && s.private && shared && !s.sentHead && s.head == headWorks:
 		return checkHead
-	case checkable && (!shared || s.head == headFails), held && !checkable && s.latest.Lifetime == 0:
+	case checkable && (!shared || s.head == headFails):
+		return check
+	case held && !checkable && s.latest.Lifetime == 0: // Every request needs the origin's body.
 		return check
 	case s.private && !s.askedPeers && !s.unshared:
 		return askPeers

@@ -26,8 +26,8 @@ func TestDecide(t *testing.T) {
 		situation
 		want action
 	}{
-		{"a POST", situation{method: http.MethodPost, latest: fresh}, passThrough},
-		{"a GET with a body", situation{opaque: true, latest: fresh}, passThrough},
+		{"a POST", situation{method: http.MethodPost, latest: fresh}, relay},
+		{"a GET with a body", situation{opaque: true, latest: fresh}, relay},
 		{"fresh here", situation{latest: fresh}, serveFresh},
 		{"fresh at a peer", situation{latest: fresh, private: true, hadTurn: true, askedPeers: true}, serveFresh},
 		{"fresh, and arriving", situation{latest: arriving}, serveFresh},

@@ -78,8 +78,8 @@ func (u *request) awaitStale() bool {
 
 // peerMayHelp reports whether a peer announces what serveStale has not received.
 func (u *request) peerMayHelp() bool {
-	isAnnounced := func(d blobs.Digest) bool { return u.cache.Blobs.IsAnnounced(u.Context(), d) }
-	return u.cache.Private && time.Since(u.arrived) < peerTimeout && slices.ContainsFunc(u.missing, isAnnounced)
+	mayBeOnPeers := func(d blobs.Digest) bool { return u.cache.Blobs.MayBeOnPeers(u.Context(), d) }
+	return u.cache.Private && time.Since(u.arrived) < peerTimeout && slices.ContainsFunc(u.missing, mayBeOnPeers)
 }
 
 // serveStale serves what is stored in place of an origin that has failed, and reports whether it
@@ -117,9 +117,7 @@ func (u *request) serveStale() bool {
 // pinned returns the pinned response, which is that for anonymous clients, or the zero value.
 func (u *request) pinned() representation {
 	e, _ := load(u.cache.Pinned, u.nameOf(resourceRecord, u.anonymous, ""))
-	if u.mayBeOfOther(e) {
-		return representation{}
-	}
+	e, _ = u.vet(e)
 	return e
 }
 

@@ -142,7 +142,10 @@ func (c *Cache) Record(kind string, name blobs.Digest) (responses.Response, bool
 // add adds a response to the known ones, which are sorted from the latest on.
 func (u *request) add(e representation, ok bool) {
 	isPublic := e.Status == http.StatusOK && httpcache.Public(e.Header)
-	if !ok || (e.borrowed && !isPublic) || u.mayBeOfOther(e) {
+	if !ok || (e.borrowed && !isPublic) {
+		return
+	}
+	if e, ok = u.vet(e); !ok {
 		return
 	}
 	u.known = append(u.known, e)
@@ -221,7 +224,8 @@ func (u *request) askPeers() {
 	u.ask(true, u.borrowable()...)
 }
 
-// ask waits longer after a failure, if the peers are the only source.
+// ask waits longer after a failure, when the peers are the only source. Missing the latest record
+// could then pair a new index with an old file.
 func (u *request) ask(borrowed bool, names ...blobs.Digest) {
 	for _, name := range names {
 		learn, answered := u.learner(borrowed), false
@@ -229,9 +233,7 @@ func (u *request) ask(borrowed bool, names ...blobs.Digest) {
 			answered = true
 			return learn(from, record)
 		}
-		latest := u.latest()
-		hasAnswer := latest.Digest != "" || (latest.Status != 0 && u.Method == http.MethodHead)
-		if u.failure == nil || hasAnswer {
+		if u.failure == nil {
 			u.cache.Blobs.Consult(u.Context(), name, RecordKind, take)
 		} else {
 			for _, record := range u.cache.Blobs.AskPeers(u.Context(), name, RecordKind) {

@@ -34,7 +34,7 @@ func (u *request) relay() error {
 		u.cache.expire(u.name)
 		u.cache.expire(u.nameOf(resourceRecord, u.anonymous, ""))
 	}
-	if decide(u.situation(representation{})) != passThrough {
+	if decide(u.situation(representation{})) != relay {
 		u.note(u.describe(resp, sent))
 	}
 	return u.stream(resp, nil)

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
-	"strings"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -32,14 +31,17 @@ type representation struct {
 	Lifetime time.Duration `json:"lifetime,omitempty"`
 	// Credentialed means that the origin may refuse an anonymous request.
 	Credentialed bool `json:"credentialed,omitempty"`
-	// Own is false in the records of releases up to 0.9.0; see compat_personal.go.
-	Own bool `json:"own,omitempty"`
+	// Format is 0 up to release 0.9.0, and only release 0.8.0 sets Checked; see compat_personal.go.
+	Format  int  `json:"format,omitempty"`
+	Checked bool `json:"checked,omitempty"`
 
 	time     time.Time     // when the request was sent
 	peer     peer.AddrInfo // which has sent the record, if any
 	borrowed bool          // it is public, and was the response to another principal
 	volatile bool          // it is from Cache.headers
 }
+
+const recordFormat = 1
 
 // signed matches a query that grants access, and differs from request to request.
 var signed = regexp.MustCompile(`(?i)(^|&)[\w-]*(sig|signature|token|expires)=`)
@@ -62,7 +64,7 @@ func (u *request) describe(resp *http.Response, t time.Time) representation {
 		return representation{time: t}
 	}
 	e := representation{
-		Status: resp.StatusCode, Header: httpcache.EndToEnd(resp.Header), Target: targetOf(resp.Request), Size: resp.ContentLength, time: t, Credentialed: u.hasCredentials, Own: true,
+		Status: resp.StatusCode, Header: httpcache.EndToEnd(resp.Header), Target: targetOf(resp.Request), Size: resp.ContentLength, time: t, Credentialed: u.hasCredentials, Format: recordFormat,
 		Validator: httpcache.Validator(resp.Header), WeakTag: httpcache.WeakTag(resp.Header), Variant: httpcache.Variant(u.whole, resp.Header),
 	}
 	if age, lifetime := httpcache.Freshness(resp.Header); e.Target == "" && !u.hasCredentials && age < lifetime {
@@ -113,13 +115,12 @@ func (e representation) identity() string {
 // hasBodyOf reports whether e has the digest of the bytes of current.
 func (e representation) hasBodyOf(current representation) bool {
 	sameSize := current.Size < 0 || current.Size == e.Size
-	return e.Status == http.StatusOK && e.Digest != "" && e.Validator != "" && e.identity() == current.identity() && sameSize
+	return e.Status == http.StatusOK && e.Digest != "" && e.Validator != "" && e.identity() == current.identity() && sameSize && !e.isDoubtful()
 }
 
-// mayValidate reports whether the origin can confirm e for the client. Only an entity tag can tell
-// the bytes for two principals apart.
+// mayValidate reports whether the origin can confirm e for the client.
 func (e representation) mayValidate() bool {
-	return e.hasBody() && e.canBeChecked() && (!e.borrowed || strings.HasPrefix(e.Validator, `"`))
+	return e.hasBody() && e.canBeChecked() && (!e.borrowed || httpcache.Impersonal(e.Header))
 }
 
 func decode(r responses.Response) (e representation, ok bool) {
@@ -127,8 +128,5 @@ func decode(r responses.Response) (e representation, ok bool) {
 		return representation{}, false
 	}
 	e.time = r.Time
-	if e.isDoubtful() { // It stays for outages.
-		e.Validator, e.Lifetime = "", 0
-	}
 	return e, true
 }

@@ -54,9 +54,12 @@ var scopesPasswords = regexp.MustCompile(`^(npm|pnpm|yarn)/`)
 // MayBeForOther reports whether the Authorization of a request may be meant for another origin, and
 // is therefore withheld until this one asks for it. All origins have the mirror's host and port, so
 // pip, uv and others send each the password of any. Clients configure a token by URL.
-func MayBeForOther(request http.Header) bool {
-	isPassword := strings.HasPrefix(strings.ToLower(request.Get("Authorization")), "basic ")
-	return isPassword && !scopesPasswords.MatchString(request.Get("User-Agent"))
+func MayBeForOther(r *http.Request) bool {
+	credential := r.Header.Get("Authorization")
+	isPassword := strings.HasPrefix(strings.ToLower(credential), "basic ")
+	// npm also sends that of its registry for a dependency that is given as a URL of the same server.
+	isOutsideRegistry := r.Header.Get("Pacote-Req-Type") == "tarball" && !strings.Contains(r.URL.Path, "/-/")
+	return (isPassword && !scopesPasswords.MatchString(r.UserAgent())) || (credential != "" && isOutsideRegistry)
 }
 
 // A challenge is an origin that has asked for a password, and the hash of that password.
@@ -73,7 +76,7 @@ const maxReplay = 16 << 20
 // Serve responds as the origin would. It returns an error only if it has written nothing.
 func (c *Cache) Serve(w http.ResponseWriter, r Request) error {
 	asked := challenge{r.Target.Scheme + "://" + r.Target.Host, sha256.Sum256([]byte(r.Header.Get("Authorization")))}
-	if MayBeForOther(r.Header) && !r.Proxied && !c.Gate.GetsPasswords(r.Target) && !c.challenged.Has(asked) {
+	if MayBeForOther(r.Request) && !r.Proxied && !c.Gate.GetsPasswords(r.Target) && !c.challenged.Has(asked) {
 		body, err := io.ReadAll(io.LimitReader(r.Body, maxReplay))
 		if err != nil {
 			return err
@@ -124,8 +127,8 @@ func (u *request) explainRefusal(status int) (_ bool, err error) {
 	return false, nil
 }
 
-// impersonal matches the request headers that are known not to be credentials.
-var impersonal = regexp.MustCompile(`^(Accept(-Charset|-Encoding|-Language)?|Cache-Control|Cache-Store|Expires|Pragma|User-Agent|Referer|Priority|Dnt|Te|Via|` +
+// harmless matches the request headers that are known not to be credentials.
+var harmless = regexp.MustCompile(`^(Accept(-Charset|-Encoding|-Language)?|Cache-Control|Cache-Store|Expires|Pragma|User-Agent|Referer|Priority|Dnt|Te|Via|` +
 	`Upgrade-Insecure-Requests|Sec-.*|Cargo-Protocol|Git-Protocol|Icy-Metadata|Pacote-.*|Npm-(Auth-Type|Command|In-Ci|Scope|Session)|Traceparent|Tracestate)$`)
 
 // newRequest derives the client's principal. Any header that may be a credential is part of it.
@@ -137,7 +140,7 @@ func (c *Cache) newRequest(w http.ResponseWriter, r Request) (u *request, err er
 	everyone, _ := c.Gate.Identify(r.Context(), r.Target.Host, "") // Only a password takes time.
 	var others []string
 	for name, values := range u.whole {
-		if !impersonal.MatchString(name) && (name != "Authorization" || len(values) > 1) {
+		if !harmless.MatchString(name) && (name != "Authorization" || len(values) > 1) {
 			others = append(others, name)
 		}
 	}

@@ -30,7 +30,6 @@ var hasShortTimeout = regexp.MustCompile(`^(pip|poetry)/`)
 // standInTime returns when a stored response stands in for a check that is sent at the given time.
 func (u *request) standInTime(sent time.Time) time.Time {
 	if u.cache.changedLate.Has(u.name) { // Otherwise a slow origin's change would never show.
-		u.cache.changedLate.Remove(u.name)
 		return sent.Add(lateTimeout)
 	}
 	timeout := silenceTimeout
@@ -44,17 +43,22 @@ func (u *request) standInTime(sent time.Time) time.Time {
 	return sent.Add(max(since.Add(timeout).Sub(sent), minCheckTimeout))
 }
 
-// noteSilence records that the origin has not responded to a check from the given time.
+// noteSilence records that the origin has not responded to a check from the given time. An origin
+// that is itself a cache may take long for a new file, so only the check of a stored one counts.
 func (u *request) noteSilence(sent time.Time) {
+	if !u.latest().hasBody() && !u.pinned().hasBody() {
+		return
+	}
 	if since, ok := u.cache.silent.Get(u.Target.Host); ok && since.Before(sent) {
 		sent = since
 	}
 	u.cache.silent.Put(u.Target.Host, sent)
 }
 
-// noteReply ends the silence of the origin, unless the check has timed out.
+// noteReply ends the silence of the origin, unless the mirror has stopped waiting.
 func (u *request) noteReply(r reply) {
-	if !errors.Is(r.err, origin.ErrTimeout) && !errors.Is(r.err, context.DeadlineExceeded) {
+	gaveUp := errors.Is(r.err, origin.ErrTimeout) || errors.Is(r.err, context.DeadlineExceeded) || errors.Is(r.err, context.Canceled)
+	if !gaveUp {
 		u.cache.silent.Remove(u.Target.Host)
 	}
 }
@@ -82,6 +86,7 @@ func (u *request) startCheck() pendingCheck {
 func (u *request) check() error {
 	p := u.startCheck()
 	overdue := time.After(time.Until(u.standInTime(p.sent)))
+	u.cache.changedLate.Remove(u.name)
 	standIn, backoff := u.clone(), peerBackoff
 	for {
 		select {
@@ -141,7 +146,9 @@ func (u *request) hasStored() bool {
 	return len(u.known) > 0 || u.withheld != nil || u.pinned().hasBody()
 }
 
-// clone returns a copy of u for another goroutine or step, without its turn.
+// clone returns a copy of u without its turn. A request belongs to one goroutine, so the sender of a
+// check and the reader of a late reply each get a copy. So does a stand-in, whose findings must not
+// change how the reply is read.
 func (u *request) clone() *request {
 	other := *u
 	other.known = slices.Clone(u.known)
