@@ -150,6 +150,28 @@ func TestURLVariants(t *testing.T) {
 	})
 }
 
+// A host has an old copy of one variant. Its peer has the new one, and has since got another variant.
+func TestOutageBringsLatestOfVariant(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		version := "1"
+		all := habit(func(w http.ResponseWriter, r *http.Request) {
+			if version == "" {
+				w.WriteHeader(http.StatusServiceUnavailable)
+				return
+			}
+			w.Header().Set("Vary", "Accept")
+			http.ServeContent(w, r, "f", time.Time{}, strings.NewReader(r.Header.Get("Accept")+version))
+		}).cluster(t, 2)
+		a, b := http.Header{"Accept": {"a"}}, http.Header{"Accept": {"b"}}
+		all[0].expectText(t, a, "a1")
+		version = "2"
+		all[1].expectText(t, a, "a2")
+		all[1].expectText(t, b, "b2")
+		version = ""
+		all[0].expectText(t, a, "a2")
+	})
+}
+
 // What the mirror cannot serve costs one request each, and the clients do not wait for each other.
 func TestURLThatIsNotCached(t *testing.T) {
 	bubble(t, func(t *testing.T) {

@@ -29,6 +29,8 @@ type URLHandler struct {
 	Proxy bool
 }
 
+var refusals = origin.NewLimitedLog()
+
 // ServeHTTP implements http.Handler.
 func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	target, err := parseTarget(r, h.Proxy)
@@ -43,6 +45,7 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		} else if urlcache.MayBeForOther(r) {
 			advice += ", and if the password is for it, also with --mirror-private-origin " + target.Host
 		}
+		refusals.Warnw("refusing a request", "reason", advice) // apt and gem show no body.
 		http.Error(w, advice, http.StatusForbidden)
 		return
 	}

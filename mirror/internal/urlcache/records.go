@@ -177,9 +177,10 @@ func (u *request) borrowable() []blobs.Digest {
 	return []blobs.Digest{u.nameOf(publicRecord, u.anonymous, ""), u.nameOf(resourceRecord, u.anonymous, "")}
 }
 
-// ownVariants returns the names that the client's variant may have, if only others are known.
+// ownVariants returns the names that the client's variant may have, if the latest known
+// response is another.
 func (u *request) ownVariants() (names []blobs.Digest) {
-	if len(u.known) > 0 && u.latest().time.IsZero() {
+	if len(u.known) > 0 && u.known[0].Status == http.StatusOK && !u.selects(u.known[0]) {
 		for _, coding := range []string{"some", ""} {
 			variant := httpcache.Variant(u.whole, http.Header{"Vary": u.known[0].Header["Vary"], "Content-Encoding": {coding}})
 			names = append(names, u.replacedName(variant, u.known[0].Target))

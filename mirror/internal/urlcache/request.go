@@ -111,20 +111,27 @@ func (c *Cache) serve(w http.ResponseWriter, r Request, withheld *Request) error
 // has.
 func (u *request) explainRefusal(status int) (_ bool, err error) {
 	switch {
+	case status == http.StatusNotFound && !u.hasCredentials && u.cache.Gate.GetsPasswords(u.Target):
+		u.advise(status, "the client has sent no password for the private origin "+u.Target.Host+"; it must look that up by the mirror's address")
 	case u.withheld == nil:
 	case status == http.StatusUnauthorized:
 		return true, errChallenged
 	case status == http.StatusForbidden || status == http.StatusNotFound:
 		advice := "the password was not sent, because " + u.Target.Host + " has not asked for it; if it is a private server, start the daemon with --mirror-private-origin " + u.Target.Host
-		if !u.cache.advised.Has(u.Target.Host) { // A client may turn to a public package of the same name.
-			u.cache.advised.Put(u.Target.Host, struct{}{})
-			u.cache.log.Warnw("a client's request has failed, and "+advice, "status", status)
-		}
+		u.advise(status, advice)
 		u.w.Header().Set("Npm-Notice", advice) // npm prints this header, and not the body.
 		http.Error(u.w, "tapestry mirror: "+http.StatusText(status)+"; "+advice, status)
 		return true, nil
 	}
 	return false, nil
+}
+
+// advise warns once per host, because a client may turn to a public package of the same name.
+func (u *request) advise(status int, advice string) {
+	if !u.cache.advised.Has(u.Target.Host) {
+		u.cache.advised.Put(u.Target.Host, struct{}{})
+		u.cache.log.Warnw("a client's request has failed, and "+advice, "status", status)
+	}
 }
 
 // harmless matches the request headers that are known not to be credentials.
