@@ -87,7 +87,9 @@ func (s *Service) keep(from stream, k *keptMessage, delay time.Duration) *keptSt
 	ks := b.streams[from]
 	if ks == nil {
 		ks = &keptStream{stream: from, messages: map[uint64]*keptMessage{}, backlogs: map[idspace.ID]*backlog{}, next: time.Now().Add(delay)}
-		if b.streams[from], ks.list = ks, &b.copies; from.sender == s.cfg.Self {
+		b.streams[from] = ks
+		ks.list = &b.copies
+		if from.sender == s.cfg.Self {
 			ks.list = &b.own
 		}
 	}
@@ -114,7 +116,8 @@ func (s *Service) drop(k *keptMessage) {
 	ks.list.Remove(k.element)
 	s.buffer.bytes -= k.size()
 	delete(ks.messages, k.header.Seq)
-	if ks.kept = ks.kept.minus(only(k.header.Seq)); len(ks.kept) > 0 {
+	ks.kept = ks.kept.minus(only(k.header.Seq))
+	if len(ks.kept) > 0 {
 		return
 	}
 	delete(s.buffer.streams, ks.stream)

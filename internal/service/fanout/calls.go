@@ -37,7 +37,11 @@ func (g *callGroup) start(ctx context.Context, call func(context.Context), skip 
 		if err == nil {
 			defer g.turns.Release(1)
 		}
-		if err != nil || !time.Now().Before(g.until) || g.shared.Acquire(ctx, 1) != nil {
+		if err != nil || !time.Now().Before(g.until) {
+			skip()
+			return
+		}
+		if err := g.shared.Acquire(ctx, 1); err != nil {
 			skip()
 			return
 		}

@@ -109,7 +109,10 @@ func (s *Service) Rounds() uint64 { return s.rounds.Load() }
 // Its digest also covers other due streams, in the given random order, because their objects often
 // have the same servers.
 func (s *Service) startRound(ctx context.Context, due []*keptStream) {
-	if len(due) == 0 || !s.runningRounds.TryAcquire(1) {
+	if len(due) == 0 {
+		return
+	}
+	if ok := s.runningRounds.TryAcquire(1); !ok {
 		return
 	}
 	ks, now := slices.MinFunc(due, func(a, b *keptStream) int { return a.next.Compare(b.next) }), time.Now()
@@ -157,7 +160,8 @@ func (s *Service) peersOf(ctx context.Context, ks *keptStream) []idspace.ID {
 		s.mu.Unlock()
 		listed := s.listServers(ctx, ks.object)
 		s.mu.Lock()
-		if ks.peers = listed; listed == nil {
+		ks.peers = listed
+		if listed == nil {
 			ks.listed = time.Now().Add(maxGossipPause - peersTTL)
 		}
 	}
@@ -228,7 +232,7 @@ func (s *Service) relay(ctx context.Context, to idspace.ID, ks *keptStream, want
 	}
 	s.mu.Unlock()
 	for _, m := range messages {
-		if s.pushes.WaitN(ctx, max(len(m.Payload), minPushCost)) != nil {
+		if err := s.pushes.WaitN(ctx, max(len(m.Payload), minPushCost)); err != nil {
 			return
 		}
 		if _, err := s.node.SendTo(ctx, to, gossipApp, wire.Pack(&wire.ServersGossip{Relayed: wire.Pack(m)})); err != nil {

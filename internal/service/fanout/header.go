@@ -68,7 +68,8 @@ func (s *Service) verify(m *wire.ServersMessage) (h *wire.ServersHeader, sender 
 	if err != nil {
 		return nil, sender, err
 	}
-	if h, err = wire.Unpack(m.Header, new(wire.ServersHeader)); err == nil && m.Id != objectOf(m.Guid, m.App).id(h.Seq) {
+	h, err = wire.Unpack(m.Header, new(wire.ServersHeader))
+	if err == nil && m.Id != objectOf(m.Guid, m.App).id(h.Seq) {
 		err = errors.New("the ID does not match the header")
 	}
 	return h, overlay.IDOf(p), err

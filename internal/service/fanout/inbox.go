@@ -177,7 +177,8 @@ func (in *inbox) putNote(group *job.Group, key messageKey, value func() []byte) 
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	n := cmp.Or(in.notes[key], &note{writing: job.NewMutex()})
-	if in.notes[key] = n; n.expires < expires {
+	in.notes[key] = n
+	if n.expires < expires {
 		n.expires, in.expiring[expires] = expires, append(in.expiring[expires], key)
 	}
 	write := func() {
@@ -190,7 +191,11 @@ func (in *inbox) putNote(group *job.Group, key messageKey, value func() []byte) 
 		in.put(group.Context(), storeKey(expires, key), value())
 		close(saved)
 	}
-	if n.saved == nil && group.Go(write) {
+	if n.saved != nil {
+		return n.saved
+	}
+	started := group.Go(write)
+	if started {
 		n.saved = make(chan struct{})
 	}
 	return n.saved

@@ -81,7 +81,8 @@ func (s *Service) turnOf(from stream, m *wire.ServersMessage, h *wire.ServersHea
 			closed: unpackSpans(saved.GetHeld()), first: saved.GetFirst(), restored: saved.GetFirst() != 0, saved: time.Now(),
 			turns: map[uint64]chan struct{}{}, handling: map[uint64]time.Time{}, changed: make(chan struct{}),
 		}
-		if s.orders[from] = o; !o.restored {
+		s.orders[from] = o
+		if !o.restored {
 			o.since = math.MaxUint64
 		}
 	}
@@ -147,7 +148,8 @@ func (t *turn) isQueued() bool { return len(t.waiting.intersect(t.before)) > 0 }
 // start if the error is nil.
 func (t *turn) await(ctx context.Context) (missed uint64, _ error) {
 	t.Lock()
-	if t.sleep(ctx, t.untilTurn); ctx.Err() != nil {
+	t.sleep(ctx, t.untilTurn)
+	if ctx.Err() != nil {
 		t.Unlock()
 		return 0, ctx.Err()
 	}
@@ -224,7 +226,8 @@ func (t *turn) untilTurn() (wait time.Duration, _ <-chan struct{}) {
 		return time.Hour, t.turns[ahead[len(ahead)-1].hi-1]
 	}
 	if absent := t.absent(); len(absent) > 0 {
-		if wait = GapTimeout - min(time.Since(t.arrived), time.Since(t.filled)); wait > 0 {
+		wait = GapTimeout - min(time.Since(t.arrived), time.Since(t.filled))
+		if wait > 0 {
 			return wait, t.changed
 		}
 		t.skip(absent)
@@ -252,7 +255,8 @@ func (t *turn) start(ctx context.Context) *time.Timer {
 func (t *turn) pass(ended bool) {
 	t.Lock()
 	defer t.Unlock()
-	if t.starting = t.starting.minus(only(t.header.Seq)); ended {
+	t.starting = t.starting.minus(only(t.header.Seq))
+	if ended {
 		delete(t.handling, t.header.Seq)
 	}
 	t.notify()
@@ -283,7 +287,8 @@ func (s *Service) oldestUnseen(from stream, offered spans) (wanted spans) {
 		if s.outcomeOf(from, seq) != unseen {
 			continue
 		}
-		if wanted = wanted.plus(only(seq)); wanted.count() == maxPushes || len(wanted) == maxRuns {
+		wanted = wanted.plus(only(seq))
+		if wanted.count() == maxPushes || len(wanted) == maxRuns {
 			break
 		}
 	}

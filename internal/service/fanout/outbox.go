@@ -120,7 +120,8 @@ func (s *Service) progress(d *delivery) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := s.stream(d.object)
-	if st.rootRTT += st.rootRTT / 8; d.rootRTT > 0 {
+	st.rootRTT += st.rootRTT / 8
+	if d.rootRTT > 0 {
 		st.rootRTT = min(st.rootRTT, d.rootRTT)
 	}
 	st.work, st.toAll = d.work, st.toAll || d.multicast
@@ -196,7 +197,8 @@ func (s *Service) tell(ctx context.Context, o object) {
 	st := s.stream(o)
 	holders, toAll, untold := slices.Collect(maps.Keys(st.holders)), st.toAll, st.untold
 	notice := wire.Pack(&wire.ServersGossip{Guid: o.GUID[:], App: o.App, Settled: st.settled.newest(anyCount).pack()})
-	if st.untold = false; untold && len(s.held(o))+len(st.running) == 0 {
+	st.untold = false
+	if untold && len(s.held(o))+len(st.running) == 0 {
 		clear(st.holders)
 		st.toAll = false
 	}

@@ -55,7 +55,9 @@ func (s *Service) startRepairs(ctx context.Context) bool {
 		case ks.sender == s.cfg.Self:
 			ks.next = now.Add(repairInterval)
 			s.repairOwn(ks)
-			ks.searching = ks.searching || (ks.toAll && s.group.Go(func() { s.search(ctx, ks) }))
+			if ks.toAll && !ks.searching {
+				ks.searching = s.group.Go(func() { s.search(ctx, ks) })
+			}
 		case len(s.toOffer(ks)) > 0:
 			rumors = append(rumors, ks)
 		}
@@ -69,7 +71,8 @@ func (s *Service) startRepairs(ctx context.Context) bool {
 func (s *Service) lacks(ks *keptStream, id idspace.ID, messages spans) *backlog {
 	b := ks.backlogs[id]
 	if b == nil {
-		if b = new(backlog); len(ks.kept) > 0 && len(ks.backlogs) < wire.MaxServers {
+		b = new(backlog)
+		if len(ks.kept) > 0 && len(ks.backlogs) < wire.MaxServers {
 			ks.backlogs[id] = b
 			s.buffer.bytes += backlogOverhead
 		}
@@ -86,7 +89,8 @@ func (s *Service) repairOwn(ks *keptStream) {
 		for _, set := range []*spans{&b.lacked, &b.confirmed, &b.queued, &b.attempted, &b.subscribed} {
 			*set = set.intersect(ks.kept)
 		}
-		if confirmed = confirmed.minus(b.lacked.minus(b.confirmed)); len(b.lacked) == 0 && len(ks.kept) > 0 {
+		confirmed = confirmed.minus(b.lacked.minus(b.confirmed))
+		if len(b.lacked) == 0 && len(ks.kept) > 0 {
 			delete(ks.backlogs, id)
 			s.buffer.bytes -= backlogOverhead
 		}
@@ -159,7 +163,8 @@ func (s *Service) resend(ks *keptStream, id idspace.ID, b *backlog, seq uint64) 
 	ctx, cancel := context.WithTimeout(s.group.Context(), minRoundTimeout)
 	defer cancel()
 	answer, err := s.node.sendToServer(ctx, id, m, minRoundTimeout)
-	if ok = isPermanent(err) || (err == nil && !isEmpty(answer)); ok {
+	ok = isPermanent(err) || (err == nil && !isEmpty(answer))
+	if ok {
 		s.unresponsive.Remove(id)
 	}
 	s.mu.Lock()

@@ -52,7 +52,7 @@ func (k *keptMessage) due(incomplete bool) (query bool) {
 
 // search queries the overlay for servers that lack multicast messages, and sends them those.
 func (s *Service) search(ctx context.Context, ks *keptStream) {
-	if s.queriedObjects.Acquire(ctx, 1) != nil {
+	if err := s.queriedObjects.Acquire(ctx, 1); err != nil {
 		return
 	}
 	defer s.queriedObjects.Release(1)
@@ -71,7 +71,8 @@ func (s *Service) search(ctx context.Context, ks *keptStream) {
 	if due || slices.ContainsFunc(subtrees, isAll) {
 		subtrees = append(wholeOverlay(), slices.DeleteFunc(subtrees, isAll)...)
 	}
-	if ks.searching = len(subtrees) > 0; !ks.searching {
+	ks.searching = len(subtrees) > 0
+	if !ks.searching {
 		return
 	}
 	// Each level of the multicast tree shortens the timeout, so a slow overlay needs more than
@@ -81,7 +82,8 @@ func (s *Service) search(ctx context.Context, ks *keptStream) {
 	s.mu.Unlock()
 	s.querySubtrees(ctx, ks, subtrees, asked, timeout)
 	s.mu.Lock()
-	if ks.searching = false; len(ks.unreachable) > 0 {
+	ks.searching = false
+	if len(ks.unreachable) > 0 {
 		ks.timeout = min(2*timeout, maxRoundTimeout)
 	}
 	if due && !ks.incomplete {

@@ -38,7 +38,11 @@ type sender struct {
 func (s sender) sendToServer(ctx context.Context, to idspace.ID, m *wire.ServersMessage, timeout time.Duration) (*wire.ServersAnswer, error) {
 	attempt, cancel := context.WithTimeout(ctx, timeout)
 	d, err := s.SendTo(attempt, to, app, wire.Pack(m))
-	if cancel(); errors.Is(err, overlay.ErrBusy) && !errors.Is(err, overlay.ErrPeerBusy) && job.Sleep(ctx, job.Jitter(minRoundTimeout/4)) {
+	cancel()
+	if errors.Is(err, overlay.ErrBusy) && !errors.Is(err, overlay.ErrPeerBusy) {
+		if !job.Sleep(ctx, job.Jitter(minRoundTimeout/4)) {
+			return nil, err
+		}
 		return s.sendToServer(ctx, to, m, timeout)
 	}
 	if err != nil {

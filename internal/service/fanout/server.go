@@ -31,11 +31,13 @@ func (s *Service) handle(ctx context.Context, in overlay.Inbound) ([]byte, error
 	var h *wire.ServersHeader
 	if m.Header != nil {
 		var sender idspace.ID
-		if h, sender, err = s.verify(m); err != nil || sender != in.From {
+		h, sender, err = s.verify(m)
+		if err != nil || sender != in.From {
 			return nil, errors.Join(errors.New("the message is not its sender's"), err)
 		}
 		s.dropSettled(from, unpackSpans(m.Settled))
-		if in.Authenticated = in.Authenticated || isRecent(h); !in.Authenticated {
+		in.Authenticated = in.Authenticated || isRecent(h)
+		if !in.Authenticated {
 			h = nil // A replay must count for no more than a forgery.
 		}
 	}
@@ -120,9 +122,11 @@ func (s *Service) startHandler(in overlay.Inbound, m *wire.ServersMessage, h *wi
 	if isNew && h != nil {
 		s.keepCopy(from, m, h)
 	}
-	if isNew && t != nil && !t.enter() {
-		s.inbox.end(key, failed)
-		isNew = false
+	if isNew && t != nil {
+		isNew = t.enter()
+		if !isNew {
+			s.inbox.end(key, failed)
+		}
 	}
 	if !isNew {
 		s.group.Leave()
@@ -143,7 +147,8 @@ func (s *Service) startHandler(in overlay.Inbound, m *wire.ServersMessage, h *wi
 func (s *Service) runHandler(in overlay.Inbound, key messageKey, expires minute, t *turn) {
 	if t != nil {
 		var err error
-		if in.Missed, err = t.await(s.group.Context()); err != nil {
+		in.Missed, err = t.await(s.group.Context())
+		if err != nil {
 			return // The next run can still get it.
 		}
 		defer t.pass(true)
@@ -154,7 +159,7 @@ func (s *Service) runHandler(in overlay.Inbound, key messageKey, expires minute,
 	}
 	ctx, cancel := context.WithTimeoutCause(s.group.Context(), handlerTimeout, errHandlerTimeout)
 	defer cancel()
-	if s.node.DeliverNested(ctx, in) != nil {
+	if err := s.node.DeliverNested(ctx, in); err != nil {
 		s.inbox.end(key, failed)
 	} else {
 		s.inbox.end(key, handled)

@@ -187,8 +187,11 @@ func (s *Service) Send(ctx context.Context, key pointers.Key, payload []byte) (R
 	if err == nil {
 		report = d.result()
 		s.last.Add(d.object, d.audience())
-	} else if d.listed = false; !d.arrived {
-		expires = time.Time{} // Only the servers that have got it, if any, pass it on.
+	} else {
+		d.listed = false
+		if !d.arrived {
+			expires = time.Time{} // Only the servers that have got it, if any, pass it on.
+		}
 	}
 	s.end(d, expires)
 	return report, err
@@ -200,13 +203,18 @@ func (s *Service) deliver(ctx context.Context, d *delivery) error {
 	for {
 		timeout, began := backoff.Next(), time.Now()
 		err := s.round(ctx, d, timeout)
-		if s.progress(d); err != nil {
+		s.progress(d)
+		if err != nil {
 			return overlay.Cause(err)
 		}
-		if d.rounds++; d.rounds > 1 {
+		d.rounds++
+		if d.rounds > 1 {
 			d.giveUp(began)
 		}
-		if (d.listed && d.awaited() == 0) || !job.Sleep(ctx, timeout/4) {
+		if d.listed && d.awaited() == 0 {
+			break
+		}
+		if !job.Sleep(ctx, timeout/4) {
 			break
 		}
 	}
