@@ -64,6 +64,10 @@ type Env interface {
 	Post(m Local)
 }
 
+// A Trace records one input or effect v of a node, for debugging. peer is zero if there is none.
+// It must neither modify nor retain v.
+type Trace func(verb string, peer idspace.ID, v any)
+
 // Machine identifies the state machine to which a timer or a response is addressed.
 type Machine uint8
 
@@ -80,6 +84,13 @@ const (
 	Witness
 	Placement
 )
+
+var machineNames = [...]string{
+	"application", "routing", "heartbeat", "membership", "publish", "locate", "messages", "multicast", "holecheck", "placement",
+}
+
+// String returns the name of the state machine, as used in traces.
+func (m Machine) String() string { return machineNames[m] }
 
 // TimerKey identifies a timer. It is passed back unchanged to OnTimer.
 type TimerKey struct {

@@ -35,6 +35,7 @@ func trusting(c Config) Config {
 // prepared returns the network of a scenario, without nodes. Its seed is shifted by sizetest.Shift.
 func prepared(t testing.TB, c Config) *run {
 	t.Helper()
+	sizetest.SuggestTrace(t)
 	c.Seed = sizetest.Shift(t, c.Seed)
 	r, err := prepare(c)
 	if err != nil {

@@ -95,6 +95,8 @@ func (r Result) failed() bool { return r >= Refused }
 
 // A Scheduler turns time and events into dials. It is not safe for concurrent use.
 type Scheduler struct {
+	Trace env.Trace // receives the start and the result of each dial; may be nil
+
 	timeout  time.Duration
 	waiting  []*Dial // in order of arrival
 	window   handshakeWindow
@@ -165,6 +167,9 @@ func (s *Scheduler) Accepted(now mono.Time) { s.window.acceptedAt = now }
 
 // Done ends a dial, whether it has started or not.
 func (s *Scheduler) Done(now mono.Time, d *Dial, r Result) {
+	if s.Trace != nil {
+		s.Trace("dialed", d.To, [...]string{"canceled", "connected", "congested", "refused", "timed out"}[r])
+	}
 	if !d.started {
 		s.waiting = slices.DeleteFunc(s.waiting, func(o *Dial) bool { return o == d })
 		return
@@ -270,6 +275,9 @@ func (s *Scheduler) ShortTimeout() time.Duration {
 
 func (s *Scheduler) begin(now mono.Time, d *Dial) {
 	d.started, d.since, d.Timeout = true, now, s.timeoutOf(d)
+	if s.Trace != nil {
+		s.Trace("dial", d.To, d)
+	}
 	s.waiting = slices.DeleteFunc(s.waiting, func(o *Dial) bool { return o == d })
 	s.window.begin(d)
 	if d.priority == env.Background {

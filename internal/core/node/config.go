@@ -67,6 +67,8 @@ type Config struct {
 	// Same interns records: it returns a shared copy equal to its argument, so that the nodes of a
 	// simulation share memory. If Same is nil, each node stores its own copies.
 	Same func(*wire.SignedRecord) *wire.SignedRecord
+	// Trace receives the inputs and effects of every step. It may be nil.
+	Trace env.Trace
 
 	Absence    absence.Config
 	Links      links.Config

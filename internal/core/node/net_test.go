@@ -18,6 +18,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/trace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
@@ -93,9 +94,13 @@ func (q *eventQueue) Pop() any {
 	return last
 }
 
+// start is the time at which a net starts.
+const start = mono.Time(time.Hour)
+
 func newNet(t testing.TB, seed uint64) *net {
+	sizetest.SuggestTrace(t)
 	return &net{
-		t: t, rng: rand.New(rand.NewPCG(sizetest.Shift(t, seed), 1)), now: mono.Time(time.Hour),
+		t: t, rng: rand.New(rand.NewPCG(sizetest.Shift(t, seed), 1)), now: start,
 		byID: make(map[idspace.ID]*host), config: func(*node.Config) {}, features: wire.Features,
 	}
 }
@@ -161,7 +166,7 @@ func (n *net) add() *host {
 			return &env.HandlerReply{For: u.For, Ticket: u.Ticket, Payload: u.Payload}
 		},
 	}
-	cfg := node.Config{Self: h.id, Network: "test", Record: h.record, Generation: 1, Lease: chain}
+	cfg := node.Config{Self: h.id, Network: "test", Record: h.record, Generation: 1, Lease: chain, Trace: h.trace()}
 	n.config(&cfg)
 	if h.node, err = node.New(cfg); err != nil {
 		n.t.Fatal(err)
@@ -170,6 +175,10 @@ func (n *net) add() *host {
 	n.byID[h.id] = h
 	h.node.Start(h)
 	return h
+}
+
+func (h *host) trace() env.Trace {
+	return trace.New(h.id, func() time.Duration { return h.net.now.Sub(start) })
 }
 
 // delay is the one-way delay between two hosts: 1 to about 71 ms.

@@ -64,7 +64,7 @@ func (h *host) restart() {
 	clear(h.timers)
 	clear(h.open)
 	var err error
-	h.node, err = node.New(node.Config{Self: h.id, Network: "test", Record: h.record, Generation: 2, Lease: lease.New([4]uint64{1 << 32})})
+	h.node, err = node.New(node.Config{Self: h.id, Network: "test", Record: h.record, Generation: 2, Lease: lease.New([4]uint64{1 << 32}), Trace: h.trace()})
 	if err != nil {
 		h.net.t.Fatal(err)
 	}

@@ -74,7 +74,7 @@ func (h *host) reboot(runs []catalog.Contents) {
 	h.net.t.Helper()
 	chain := lease.New([4]uint64{h.rng.Uint64()})
 	anchor := chain.Anchor()
-	cfg := node.Config{Self: h.id, Network: "test", Lease: chain, Segments: runs}
+	cfg := node.Config{Self: h.id, Network: "test", Lease: chain, Segments: runs, Trace: h.trace()}
 	h.crash()
 	h.net.run(time.Second)
 	h.sign(func(r *wire.NodeRecord) {

@@ -23,6 +23,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/stall"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/trace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -148,6 +149,8 @@ func prepare(h nodehost.Host, cfg Config) (*Node, error) {
 		cfg: &n.cfg, host: h, jobs: n.jobs, book: b, senders: n.senders, counts: n.counts,
 		mayDial: n.gate.allow.allowsDial, linkProtocol: n.linkProtocol, dials: newDialQueue(&cfg, rankedAddrs(h, b), n.clock, n.jobs),
 	}
+	n.cfg.Node.Trace = trace.New(n.self, trace.BubbleTime)
+	n.conns.dials.scheduler.Trace = n.cfg.Node.Trace
 	if err := n.restore(own); err != nil {
 		return nil, err
 	}

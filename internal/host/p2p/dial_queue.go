@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -180,6 +181,9 @@ func (q *dialQueue) perform(ctx context.Context, t *turn, h handshake) error {
 	if err != nil && result != dial.Canceled {
 		t.dial.Handshakes = countHandshakes(ranked, took)
 		q.causes.Add(t.to, err)
+		if trace := q.scheduler.Trace; trace != nil {
+			trace("dial-error", t.to, strconv.Quote(err.Error()))
+		}
 	}
 	q.done(t.dial, result)
 	if dialing.Err() == context.Canceled && ctx.Err() == nil {

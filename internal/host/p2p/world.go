@@ -135,6 +135,9 @@ func (l *loop) neighborChanged(ev *env.NeighborChanged) {
 
 // drop counts a dropped message and notifies observers.
 func (l *loop) drop(reason string, peer idspace.ID) {
+	if trace := l.cfg.Node.Trace; trace != nil {
+		trace("drop", peer, reason)
+	}
 	l.Emit(&env.Dropped{Why: reason, Peer: peer})
 }
 

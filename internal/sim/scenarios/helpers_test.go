@@ -29,6 +29,7 @@ func small(nodes int) sim.Config {
 // played runs a scenario and returns its report. Its seed is shifted by sizetest.Shift.
 func played(t testing.TB, c sim.Config) report.Report {
 	t.Helper()
+	sizetest.SuggestTrace(t)
 	c.Seed = sizetest.Shift(t, c.Seed)
 	r, err := sim.Run(c)
 	if err != nil {

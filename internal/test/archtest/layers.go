@@ -79,6 +79,7 @@ var layers = []Package{
 	{Path: "internal/httpbody", Layer: 7, Only: []string{"internal/httpbody"}},
 	{Path: "internal/httpcheck", Layer: 7, Only: []string{}},
 	{Path: "internal/socket", Layer: 7, Only: []string{"internal/socket"}},
+	{Path: "internal/trace", Layer: 7},
 	{Path: "internal/host", Layer: 7},
 	{Path: "internal/host/rostersync", Layer: 7},
 	{Path: "internal/overlay", Layer: 7},
@@ -115,6 +116,7 @@ var layers = []Package{
 //   - The service for stores checks them, and reports conditions.
 //   - The state directory holds the settings of the host and the data of the services.
 //   - The host enforces the roster, a service adds to it, and the state directory stores it.
+//   - The host and the simulator trace their nodes in tests.
 //   - The mirror moves its blobs with transfer.
 //   - The command uses the folder logic, which does not know the control protocol.
 var beside = map[[2]string]bool{
@@ -143,6 +145,8 @@ var beside = map[[2]string]bool{
 	{"internal/state", "internal/job"}:               true,
 	{"internal/state", "internal/overlay"}:           true,
 	{"internal/state", "internal/service"}:           true,
+	{"internal/host", "internal/trace"}:              true,
+	{"internal/sim", "internal/trace"}:               true,
 	{"mirror", "transfer"}:                           true,
 
 	{"internal/host", "internal/host/rostersync"}:    true,

@@ -15,6 +15,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/memnet"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // port is the UDP port of every simulated host.
@@ -64,6 +65,7 @@ func NewNet(t testing.TB, cfg Config) *Net {
 	if cfg.Latency == nil {
 		cfg.Latency = func(int, int) time.Duration { return 5 * time.Millisecond }
 	}
+	sizetest.SuggestTrace(t)
 	memory := memnet.New(cfg.Latency)
 	n := &Net{Faults: memory.Faults, t: t, seed: cfg.Seed, tcp: cfg.TCP, memory: memory}
 	if cfg.QUIC || cfg.Loss > 0 || cfg.Rate > 0 || os.Getenv("TAPESTRY_TEST_QUIC") != "" {

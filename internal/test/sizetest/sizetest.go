@@ -77,6 +77,7 @@ func EachSeed(t *testing.T, seeds []uint64, test func(t *testing.T, seed uint64)
 	for _, seed := range seeds {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
+			suggestTrace(t)
 			test(t, seed)
 		})
 	}
