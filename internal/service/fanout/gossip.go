@@ -98,8 +98,7 @@ func (s *Service) dropSettled(from stream, settled spans) {
 // toOffer returns the copies that this node offers to the other servers.
 func (s *Service) toOffer(ks *keptStream) spans {
 	heard, _ := s.heard.Peek(ks.run)
-	_, ask := holding{kept: ks.kept, silent: time.Since(heard) >= ks.quiet, helpBelow: ks.helpBelow}.plan()
-	return ask.covered(maxRuns)
+	return planOffer(ks.kept, time.Since(heard) >= ks.quiet, ks.helpBelow)
 }
 
 // Rounds returns the number of rounds so far.
@@ -226,9 +225,9 @@ func (s *Service) exchange(ctx context.Context, to idspace.ID, digest []byte, co
 func (s *Service) relay(ctx context.Context, to idspace.ID, ks *keptStream, wants []uint64) {
 	var messages []*wire.ServersMessage
 	s.mu.Lock()
-	send, _ := holding{kept: ks.kept, lacking: unpackSpans(wants)}.plan()
-	for seq := range send.newest(maxPushes).all() {
-		messages, ks.pause = append(messages, ks.messages[seq].copy(time.Time{})), 0
+	for seq := range planRelay(ks.kept, unpackSpans(wants)).all() {
+		messages = append(messages, ks.messages[seq].copy(time.Time{}))
+		ks.pause = 0
 	}
 	s.mu.Unlock()
 	for _, m := range messages {

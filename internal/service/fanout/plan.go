@@ -1,29 +1,27 @@
 package fanout
 
-// A holding is what a node knows about the messages of one stream, with regard to another server.
-type holding struct {
-	kept    spans // this node has them, and the server may not
-	lacking spans // the server has asked for them, or has not answered their sender
-	own     bool  // this node is their sender
+// These functions decide who repairs what. The sender repairs its own messages. Another server
+// stands in only for a sender that is silent, or has asked for help.
 
-	// The rest is what another node knows about their sender.
-	silent    bool
-	helpBelow uint64
+// planResend returns those of its kept messages that a sender sends to the server with backlog b.
+// The messages that are queued there would be lost in its restart. The sender repeats only the
+// newest of them, because the answer covers its predecessors.
+func planResend(kept spans, b *backlog) spans {
+	unconfirmed := kept.intersect(b.lacked).minus(b.confirmed)
+	return unconfirmed.minus(b.queued).plus(unconfirmed.intersect(b.queued).newest(1))
 }
 
-// plan decides who repairs what. It returns the messages that this node sends to the server, and
-// those about which it asks.
-//
-// The sender repairs its messages. Those that are waiting at the server would be lost in its
-// restart. The sender asks only about the newest, because the answer covers its predecessors.
-// Another node stands in only for a sender that is silent, or has asked for help.
-func (h holding) plan() (send, ask spans) {
-	send, ask = h.kept.intersect(h.lacking), h.kept.minus(h.lacking)
-	switch {
-	case h.own:
-		return send, ask.newest(1)
-	case h.silent:
-		return send, ask
+// planOffer returns those of its copies that a server lists in a digest. Their sender has asked
+// for help with the messages below helpBelow.
+func planOffer(kept spans, senderIsSilent bool, helpBelow uint64) spans {
+	if !senderIsSilent {
+		kept = kept.intersect(between(0, helpBelow))
 	}
-	return send, ask.intersect(between(0, h.helpBelow))
+	return kept.covered(maxRuns)
+}
+
+// planRelay returns those of its copies that a server relays to another, which has requested the
+// wanted ones.
+func planRelay(kept, wanted spans) spans {
+	return kept.intersect(wanted).newest(maxPushes)
 }

@@ -120,8 +120,7 @@ func (s *Service) offer(id idspace.ID, o object, wants spans) {
 // probes the server, so an unresponsive one costs one message per attempt, however many it has
 // missed.
 func (s *Service) drain(ks *keptStream, id idspace.ID, b *backlog) {
-	send, ask := holding{kept: ks.kept.intersect(b.lacked).minus(b.confirmed), lacking: b.lacked.minus(b.queued), own: true}.plan()
-	all := send.plus(ask)
+	all := planResend(ks.kept, b)
 	if b.draining || len(all) == 0 {
 		return
 	}
