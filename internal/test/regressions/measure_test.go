@@ -51,8 +51,12 @@ func (w *world) measureCalls(f figures) {
 	}
 	f[failed] = percent(awaited, func(c *call) bool { return c.err != nil })
 	f["past the deadline %"] = percent(w.history, func(c *call) bool { return c.took > c.allowed+deadlineSlack })
-	f["p50 ms"] = quantile(took, 0.5)
-	f["p95 ms"] = quantile(took, 0.95)
+	if w.Event != "backlog" { // There the calls have to slow down, or the backlog grows.
+		// Trials may set the tail for a while, but not in the last third of the calls.
+		f["final p99 ms"] = quantile(took[len(took)*2/3:], 0.99)
+		f["p50 ms"] = quantile(took, 0.5)
+		f["p95 ms"] = quantile(took, 0.95)
+	}
 	f["longest ms"] = quantile(took, 1)
 	if w.prefersNearest() {
 		f["far server %"] = percent(awaited, func(c *call) bool { return c.isFar })
@@ -69,14 +73,15 @@ func (w *world) measureServers(f figures) {
 			servers = append(servers, m.server)
 		}
 	}
-	var duplicates int
+	var duplicates, unreported int
 	var undelivered float64
 	var polled, delays []time.Duration
 	for i, s := range servers {
 		s.mu.Lock()
 		duplicates += s.duplicates
 		polled = append(polled, s.polled...)
-		hasLeft := s == w.victim.server && (w.Event == "crash" || w.Event == "shutdown")
+		unreported += max(w.gaps(s)-s.missed, 0)
+		hasLeft := s == w.victim.server && slices.Contains([]string{"crash", "shutdown", "late-subscriber", "replacement"}, w.Event)
 		if i < w.Servers && !hasLeft {
 			undelivered += 100 * float64(len(w.history)-len(s.handled)) / float64(len(w.history))
 		}
@@ -93,10 +98,36 @@ func (w *world) measureServers(f figures) {
 	}
 	if w.Call == "RouteToAll" {
 		f["undelivered %"] = undelivered // the sum over the subscribers
+		f["unreported gaps"] = float64(unreported)
+	}
+	if w.Event == "backlog" {
+		f["backlog growth %"] = 100 * float64(w.backlogGrowth) / float64(len(w.history))
 	}
 	if slices.Contains(broadcasts, w.Call) {
 		f["delay at a healthy server ms"] = quantile(delays, 1)
 	}
+}
+
+// gaps returns the number of successful calls that s lacks, although it has handled an earlier and a
+// later one of the same caller and object. The caller holds s.mu.
+func (w *world) gaps(s *server) (count int) {
+	type stream struct {
+		caller *member
+		object int
+	}
+	lacking := map[stream]int{} // since the stream's latest handled call
+	for _, c := range w.history {
+		key := stream{c.caller, c.served()}
+		_, isHandled := s.handled[c.number]
+		_, hasBegun := lacking[key]
+		if isHandled {
+			count += lacking[key]
+			lacking[key] = 0
+		} else if hasBegun && c.err == nil {
+			lacking[key]++
+		}
+	}
+	return count
 }
 
 func percent(calls []*call, matches func(*call) bool) float64 {
@@ -114,6 +145,6 @@ func quantile(durations []time.Duration, q float64) float64 {
 	if len(durations) == 0 {
 		return 0
 	}
-	slices.Sort(durations)
+	durations = slices.Sorted(slices.Values(durations))
 	return float64(durations[int(q*float64(len(durations)-1))]) / float64(ms)
 }

@@ -22,7 +22,7 @@ var (
 // These times are virtual.
 const (
 	warmUpDelay     = 30 * time.Second // before the first call
-	callingTime     = 90 * time.Second
+	usualDuration   = 90 * time.Second // of the calls
 	eventDelay      = 20 * time.Second // after the first call, plus up to two seconds
 	drainDelay      = time.Minute      // for deliveries after the last call
 	cancelDelay     = 300 * ms         // after the start of a long poll
@@ -51,7 +51,7 @@ func TestCallsSucceedWithoutFaults(t *testing.T) {
 		t.Run(call, func(t *testing.T) {
 			w := workload{
 				Call: call, Event: "none", Noise: "none", Callers: 2, Servers: 2, Bystanders: 9, Objects: 20, Bytes: 16,
-				Work: 20 * ms, Deadline: 10 * time.Second, Interval: 2 * time.Second,
+				Work: 20 * ms, Deadline: 10 * time.Second, Interval: 2 * time.Second, Duration: usualDuration,
 			}
 			if f := run(t, w, 0); f[failed] > 0 || f["undelivered %"] > 0 || f["longest ms"] == 0 {
 				t.Errorf("got %v, want calls that take time and succeed", f)
@@ -67,7 +67,7 @@ func run(t *testing.T, spec workload, variant int) (result figures) {
 		defer w.close()
 		var running sync.WaitGroup
 		delay := eventDelay + w.network.between(0, 2*time.Second)
-		running.Go(func() { w.network.disturb(noises[w.Noise], warmUpDelay+callingTime) })
+		running.Go(func() { w.network.disturb(noises[w.Noise], warmUpDelay+w.Duration) })
 		time.Sleep(warmUpDelay)
 		sentBefore := w.bytesSent()
 		running.Go(func() {
@@ -90,7 +90,7 @@ func run(t *testing.T, spec workload, variant int) (result figures) {
 // repeatCall makes the calls of one caller, and waits for them.
 func (w *world) repeatCall(caller *member) {
 	var pending sync.WaitGroup
-	for start := time.Now(); time.Since(start) < callingTime; {
+	for start := time.Now(); time.Since(start) < w.Duration; {
 		next := time.Now().Add(w.Interval)
 		c := &call{world: w, caller: caller, began: time.Now()}
 		w.record(c)

@@ -7,8 +7,8 @@ import (
 	"encoding/binary"
 	"io"
 	"net/http"
+	"reflect"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -19,11 +19,12 @@ import (
 // A server handles messages, streams and HTTP requests. A payload begins with the call's number.
 type server struct {
 	workload
-	slow atomic.Bool
 
 	mu         sync.Mutex
 	cached     [31]bool
 	running    int
+	extraWork  time.Duration     // is added to that of each call
+	missed     int               // the sum of Message.Missed
 	handled    map[int]time.Time // when each call's handler began
 	duplicates int
 	polled     []time.Duration // how long the handlers of long polls have run
@@ -48,7 +49,18 @@ func (s *server) handle(n *tapestry.Node) error {
 	return nil
 }
 
+func (s *server) setExtraWork(d time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.extraWork = d
+}
+
 func (s *server) Deliver(ctx context.Context, m tapestry.Message) ([]byte, error) {
+	if missed := reflect.ValueOf(m).FieldByName("Missed"); missed.IsValid() { // Release 0.7.0 lacks it.
+		s.mu.Lock()
+		s.missed += int(missed.Uint())
+		s.mu.Unlock()
+	}
 	return nil, s.serve(ctx, m.Payload)
 }
 
@@ -116,10 +128,7 @@ func (s *server) begin(call int) (work time.Duration, ok bool) {
 		work /= 50
 	}
 	s.cached[key] = true
-	if s.slow.Load() {
-		work += time.Second
-	}
-	return work, true
+	return work + s.extraWork, true
 }
 
 func (s *server) end(call int, began time.Time) {

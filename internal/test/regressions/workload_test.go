@@ -27,6 +27,7 @@ type workload struct {
 	Work     time.Duration // of a handler
 	Deadline time.Duration
 	Interval time.Duration // between the calls of one caller
+	Duration time.Duration // for which each caller makes calls
 
 	Private    bool // the overlay has a secret
 	Sequential bool // a caller waits for each call before it begins the next
@@ -59,6 +60,7 @@ func draw(seed int64) workload {
 		Bytes:      oneOf(r, 16, 16, 8000),
 		Work:       oneOf(r, 0, 20*ms, 200*ms, 1500*ms),
 		Interval:   oneOf(r, 100*ms, 500*ms, 2000*ms),
+		Duration:   usualDuration,
 		Private:    oneOf(r, false, true),
 		Sequential: oneOf(r, false, true),
 	}
@@ -79,7 +81,46 @@ func draw(seed int64) workload {
 	if w.Cancels {
 		w.Slots = 8
 	}
+	if w.Call == "RouteToAll" && r.IntN(3) == 0 {
+		w.drawFeed(r)
+	}
+	if w.Call == "RouteToObject" && r.IntN(12) == 0 {
+		w.drawSlowServer(r)
+	}
 	return w
+}
+
+// drawFeed changes w to one sender's steady messages to one topic, whose subscribers change or fall
+// behind.
+func (w *workload) drawFeed(r *rand.Rand) {
+	w.Event = oneOf(r, "late-subscriber", "replacement", "backlog")
+	w.Callers = 1
+	w.Objects = 1
+	w.Sequential = true
+	w.Deadline = 20 * time.Second
+	w.Work = min(w.Work, 20*ms)
+	switch w.Event {
+	case "replacement":
+		w.Interval = oneOf(r, 50*ms, 110*ms, 210*ms)
+		w.Duration = 2 * time.Minute
+	case "backlog": // The sender is as fast as its calls return.
+		w.Interval = 10 * ms
+		w.Work = 20 * ms
+		w.Servers = 2
+		w.Duration = 2 * time.Minute
+	}
+}
+
+// drawSlowServer changes w to a long run of quick calls, whose nearest server stays slow.
+func (w *workload) drawSlowServer(r *rand.Rand) {
+	w.Event = "server-stays-slow"
+	w.Callers = 1
+	w.Bytes = 16
+	w.Work = oneOf(r, 0, 20*ms)
+	w.Deadline = 10 * time.Second
+	w.Interval = 100 * ms
+	w.Duration = 15 * time.Minute
+	w.Cancels = false
 }
 
 // String lists the fields, as in "{Seed:1 Call:RouteToAll Event:crash …}".

@@ -39,6 +39,8 @@ type world struct {
 	healthy   *member // a server that no event affects
 	bystander *member
 
+	backlogGrowth int // of the victim after its return, in messages
+
 	mu      sync.Mutex
 	members []*member // including those that have stopped
 	history []*call   // by number
@@ -144,6 +146,15 @@ func (w *world) record(c *call) {
 	defer w.mu.Unlock()
 	c.number = len(w.history)
 	w.history = append(w.history, c)
+}
+
+// backlog returns the number of calls so far that s has not handled.
+func (w *world) backlog(s *server) int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(w.history) - len(s.handled)
 }
 
 func (w *world) listMembers() []*member {
