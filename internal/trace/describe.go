@@ -91,6 +91,8 @@ func format(v reflect.Value) string {
 			}
 		}
 		return "{" + strings.Join(parts, " ") + "}"
+	case reflect.Interface, reflect.Func: // It may refer to the state of another goroutine.
+		return "set"
 	case reflect.String:
 		return fmt.Sprintf("%q", v.String())
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/sim/world"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
@@ -30,6 +31,7 @@ var shape = world.Settled{Space: idspace.Hex, PerSlot: 3, LeafSide: 8, Cap: 160}
 
 func settled(t testing.TB, cfg world.Config, nodes int) *world.World {
 	t.Helper()
+	sizetest.SuggestTrace(t)
 	w := world.New(cfg)
 	for i := range nodes {
 		if _, err := w.Add(world.Birth{Place: i}); err != nil {
@@ -43,6 +45,7 @@ func settled(t testing.TB, cfg world.Config, nodes int) *world.World {
 // grown returns a world whose nodes have joined one after another.
 func grown(t testing.TB, cfg world.Config, nodes int) *world.World {
 	t.Helper()
+	sizetest.SuggestTrace(t)
 	w := world.New(cfg)
 	joined := 0
 	w.Hooks.Outcome = func(_ *world.Host, o *env.Outcome) {
