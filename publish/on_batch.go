@@ -8,8 +8,8 @@ import (
 )
 
 // OnPublishBatch starts serving the objects of a batch and publishes them. The outcome lists the
-// objects that too few roots acknowledged. Those objects stay served until the deadline, so that
-// the caller can republish them individually.
+// objects that too few roots acknowledged. If that is known before the deadline, those objects stay
+// served, and the caller must publish them again individually, or withdraw them.
 func (p *Publisher) OnPublishBatch(e env.Env, m *env.PublishBatchRequest) {
 	pub := &publication{app: m.App, objects: objectsOf(m.Part)}
 	fresh := 0

@@ -48,7 +48,8 @@ type net struct {
 	features wire.Feature            // of new hosts
 	sent     [wire.KindSlice + 1]int // bytes
 
-	forwards []env.Forwarded
+	forwards  []env.Forwarded
+	removedAt mono.Time // when a host last removed a pointer
 }
 
 type monoTime = mono.Time
@@ -355,6 +356,8 @@ func (h *host) Emit(ev env.Event) {
 	switch ev := ev.(type) {
 	case *env.Dropped:
 		h.dropped[ev.Why]++
+	case *env.Removed:
+		h.net.removedAt = h.Now()
 	case *env.Routers:
 		h.net.at(0, func() { h.sign(func(r *wire.NodeRecord) { r.Routers = wire.PackIDs(ev.IDs) }) })
 	case *env.Forwarded:

@@ -1,7 +1,6 @@
 package node_test
 
 import (
-	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -98,50 +97,75 @@ func TestFullOverlayGoesQuiet(t *testing.T) {
 // Calls overlap, time out, and meet full stores and older releases.
 func TestOverlappingCallsAgreeWithLookups(t *testing.T) {
 	t.Parallel()
-	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(3, 6, 24)), func(t *testing.T, seed uint64) {
-		var limits pointers.Limits
-		if seed%3 == 2 {
-			limits.PerServer = 40
-		}
-		n := newRunNet(t, seed, 4+int(seed%10), limits)
-		if seed%3 == 1 {
-			n.features = 0
-			n.overlay(3)
-		}
-		s, all := n.hosts[0], n.objects(60, -1)
-		for range 40 {
-			lo := 10 * n.rng.IntN(6)
-			guids := all[lo:min(60, lo+10+10*n.rng.IntN(4))]
-			part, _ := batch.Build(idspace.Hex, guids, 4)
-			c, d := env.Call(n.rng.Uint64()), s.deadline([]time.Duration{60, 150, 5000}[n.rng.IntN(3)]*time.Millisecond)
-			s.local([]env.Local{
-				&env.PublishRunRequest{Call: c, List: n.list("test", guids, 4), Deadline: d},
-				&env.PublishRunRequest{Call: c, List: n.list("test", guids, 4), Deadline: d, Existing: true},
-				&env.PublishBatchRequest{Call: c, App: "test", Part: part, Deadline: d},
-				&env.UnpublishBatchRequest{Call: c, App: "test", Part: part, Deadline: d},
-				&env.PublishRequest{Call: c, App: "test", GUID: guids[0], Deadline: d},
-				&env.UnpublishRequest{Call: c, App: "test", GUID: guids[0], Deadline: d},
-			}[n.rng.IntN(6)])
-			n.run([]time.Duration{0, 20, 100, 1000}[n.rng.IntN(4)] * time.Millisecond)
-		}
-		n.run(4 * time.Minute)
+	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(3, 6, 24)), overlapCalls)
+}
+
+func TestOverlappingCallsRegressions(t *testing.T) {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Regressions[uint64](
+		208871747, // Full roots refuse an object of a batch.
+		208871894, // A full node gains capacity after four minutes.
+	), overlapCalls)
+}
+
+func overlapCalls(t *testing.T, seed uint64) {
+	var limits pointers.Limits
+	if seed%3 == 2 {
+		limits.PerServer = 40
+	}
+	n := newRunNet(t, seed, 4+int(seed%10), limits)
+	if seed%3 == 1 {
+		n.features = 0
+		n.overlay(3)
+	}
+	s, all := n.hosts[0], n.objects(60, -1)
+	for range 40 {
+		lo := 10 * n.rng.IntN(6)
+		guids := all[lo:min(60, lo+10+10*n.rng.IntN(4))]
+		part, _ := batch.Build(idspace.Hex, guids, 4)
+		c, d := env.Call(n.rng.Uint64()), s.deadline([]time.Duration{60, 150, 5000}[n.rng.IntN(3)]*time.Millisecond)
+		s.local([]env.Local{
+			&env.PublishRunRequest{Call: c, List: n.list("test", guids, 4), Deadline: d},
+			&env.PublishRunRequest{Call: c, List: n.list("test", guids, 4), Deadline: d, Existing: true},
+			&env.PublishBatchRequest{Call: c, App: "test", Part: part, Deadline: d},
+			&env.UnpublishBatchRequest{Call: c, App: "test", Part: part, Deadline: d},
+			&env.PublishRequest{Call: c, App: "test", GUID: guids[0], Deadline: d},
+			&env.UnpublishRequest{Call: c, App: "test", GUID: guids[0], Deadline: d},
+		}[n.rng.IntN(6)])
+		n.run([]time.Duration{0, 20, 100, 1000}[n.rng.IntN(4)] * time.Millisecond)
+	}
+	n.run(4 * time.Minute)
+	idleSlices := func() int {
 		sent := n.sent[wire.KindSlice]
 		n.run(time.Minute)
-		if more := n.sent[wire.KindSlice] - sent; more > 0 {
-			t.Errorf("%d bytes of slices when idle", more)
+		return n.sent[wire.KindSlice] - sent
+	}
+	sent, full := idleSlices(), limits.PerServer > 0
+	// A full node deletes obsolete pointers minutes late, and then pulls objects that it has refused.
+	refills := full && n.now.Sub(n.removedAt) < 2*time.Minute
+	for _, g := range all {
+		key := pointers.Key{GUID: g, App: "test"}
+		served, got := s.node.Publishes(key), n.hosts[2].locate(g).Status
+		if full && served && got == env.Absent && !s.node.IsPlaced(key) {
+			// Its publish has failed. The caller must retry such an object alone, which decides it.
+			s.do(time.Minute, func(c env.Call) env.Local { return &env.PublishRequest{Call: c, App: "test", GUID: g} })
+			n.run(time.Second)
+			served, got = s.node.Publishes(key), n.hosts[2].locate(g).Status
 		}
-		wrong := map[string]int{}
-		for _, g := range all {
-			key := pointers.Key{GUID: g, App: "test"}
-			served, got := s.node.Publishes(key), n.hosts[2].locate(g).Status
-			if (served && got == env.Absent) || (!served && got == env.OK) {
-				wrong[fmt.Sprint("served ", served, " placed ", s.node.IsPlaced(key), " inrun ", s.node.InRun(key), " ", got)]++
-			}
+		if (served && got == env.Absent) || (!served && got == env.OK) {
+			t.Errorf("%s is %v, with served=%t placed=%t inRun=%t", g.Short(), got, served, s.node.IsPlaced(key), s.node.InRun(key))
 		}
-		if err := s.node.Check(); len(wrong) > 0 || err != nil {
-			t.Error(wrong, err)
-		}
-	})
+	}
+	if sent > 0 && refills {
+		n.until(10*time.Minute, "the last removal", func() bool { return n.now.Sub(n.removedAt) > 3*time.Minute })
+		sent = idleSlices()
+	}
+	if sent > 0 {
+		t.Errorf("%d bytes of slices when idle", sent)
+	}
+	if err := s.node.Check(); err != nil {
+		t.Error(err)
+	}
 }
 
 // Pulls wait for minutes behind earlier ones.
