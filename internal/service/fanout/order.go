@@ -96,7 +96,8 @@ func (s *Service) turnOf(from stream, m *wire.ServersMessage, h *wire.ServersHea
 		o.since = min(o.since, h.Seq)
 	}
 	t = &turn{o, s, from, h, predecessors(h), unpackSpans(h.Held).newest(maxHeld).intersect(between(0, h.Seq)), time.Now()}
-	return t, t.waiting.count() >= maxWaiting && t.waiting[0].lo < h.Seq && len(t.absent()) > 0
+	absent := t.absent()
+	return t, len(absent) > 0 && t.waiting.intersect(between(absent[0].lo, h.Seq)).count() >= maxWaiting
 }
 
 // outcomeOf returns the outcome of a message of the stream, also in an earlier run.

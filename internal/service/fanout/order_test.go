@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // serving is a Node that serves all objects.
@@ -35,4 +36,52 @@ func TestUnseenPrefersDeliverableMessages(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
 		}
 	}
+}
+
+// A receiver orders the messages of one stream, without handlers.
+type receiver struct {
+	*Service
+	t *testing.T
+}
+
+func newReceiver(t *testing.T) receiver {
+	s, err := Open(t.Context(), serving{}, Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return receiver{s, t}
+}
+
+// turn returns the turn of a message of the run that begins with first.
+func (r receiver) turn(first, seq uint64, held spans) (t *turn, full bool) {
+	h := &wire.ServersHeader{First: first, Seq: seq, Held: held.newest(maxHeld).pack(), TimeoutMs: 1000}
+	return r.turnOf(stream{}, &wire.ServersMessage{}, h, true)
+}
+
+func (r receiver) enter(first, seq uint64, held spans) *turn {
+	r.t.Helper()
+	t, full := r.turn(first, seq, held)
+	if full || !t.enter() {
+		r.t.Fatalf("message %d was refused", seq)
+	}
+	return t
+}
+
+// Only the messages after a gap count towards the limit. If a long queue made the server refuse
+// them, the gap would never close, and no call would wait for the queue to shrink.
+func TestBacklogLimitCountsOnlyMessagesAfterGap(t *testing.T) {
+	t.Parallel()
+	r := newReceiver(t)
+	const gap = 1 + maxWaiting
+	for seq := uint64(1); seq <= gap+maxWaiting; seq++ {
+		if seq != gap {
+			r.enter(1, seq, between(1, seq))
+		}
+	}
+	const next = gap + maxWaiting + 1
+	if _, full := r.turn(1, next, between(1, next)); !full {
+		t.Errorf("more than %d messages wait for a missing one", maxWaiting)
+	}
+	r.enter(1, gap, between(1, gap))
+	r.enter(1, next, between(1, next))
 }
