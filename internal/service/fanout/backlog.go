@@ -39,7 +39,7 @@ func (t *turn) isBehind(ctx context.Context, cost int) (behind bool) {
 	t.sleep(ctx, func() (time.Duration, <-chan struct{}) {
 		switch {
 		case !t.waiting.has(t.header.Seq):
-		case len(t.absent()) > 0:
+		case len(t.outstanding(t.held.plus(t.awaited.intersect(t.before)))) > 0:
 			behind = true
 		case !t.isQueued():
 		case t.credit >= cost:

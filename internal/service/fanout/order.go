@@ -32,6 +32,8 @@ type order struct {
 	sync.Mutex
 	closed   spans // have had their turn, or never will
 	unknown  spans // closed, and forgotten by their sender; some may have been sent
+	released spans // their sender has dropped them, so no message waits for them
+	awaited  spans // the oldest waiting messages have found them missing
 	waiting  spans
 	turns    map[uint64]chan struct{} // of the waiting messages; closed when the turn has come
 	starting spans                    // have had their turn, and are being persisted
@@ -119,12 +121,27 @@ func (t *turn) enter() bool {
 		t.filled = time.Now()
 	}
 	t.waiting, t.turns[seq] = t.waiting.plus(only(seq)), make(chan struct{})
+	t.release()
 	for seq := range t.absent().when(!t.isQueued()).all() { // An earlier run of this node may have handled it.
 		if o := t.service.outcomeOf(t.stream, seq); o == handled || o == failed {
 			t.closed = t.closed.plus(only(seq))
 		}
 	}
 	return true
+}
+
+// release ends the wait for the predecessors that the sender had dropped when this call began.
+// Earlier headers may still list them. Those of an earlier run may be held by other servers.
+func (t *turn) release() {
+	from := t.header.First
+	if t.held.count() == maxHeld || len(t.held) == maxRuns { // The list may omit older ones.
+		from = max(from, t.held[0].lo)
+	}
+	dropped := t.outstanding(t.before.intersect(between(from, t.header.Seq)).minus(t.held))
+	if len(dropped) > 0 {
+		t.released = t.released.plus(dropped).minus(t.closed).newest(anyCount)
+		t.notify()
+	}
 }
 
 // refuse skips a message that may be a duplicate.
@@ -141,7 +158,12 @@ func (t *turn) skip(lost spans) {
 	t.notify()
 }
 
-func (t *turn) absent() spans { return t.held.minus(t.closed).minus(t.waiting) }
+// outstanding returns those of the messages that have not arrived, and are worth waiting for.
+func (o *order) outstanding(messages spans) spans {
+	return messages.minus(o.closed).minus(o.waiting).minus(o.released)
+}
+
+func (t *turn) absent() spans { return t.outstanding(t.held) }
 
 func (t *turn) isQueued() bool { return len(t.waiting.intersect(t.before)) > 0 }
 
@@ -229,6 +251,10 @@ func (t *turn) untilTurn() (wait time.Duration, _ <-chan struct{}) {
 	if absent := t.absent(); len(absent) > 0 {
 		wait = GapTimeout - min(time.Since(t.arrived), time.Since(t.filled))
 		if wait > 0 {
+			if len(absent.minus(t.awaited)) > 0 {
+				t.awaited = t.outstanding(t.awaited).plus(absent)
+				t.notify() // The calls of its successors stop waiting.
+			}
 			return wait, t.changed
 		}
 		t.skip(absent)

@@ -1,8 +1,11 @@
 package fanout
 
 import (
+	"context"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -84,4 +87,52 @@ func TestBacklogLimitCountsOnlyMessagesAfterGap(t *testing.T) {
 	}
 	r.enter(1, gap, between(1, gap))
 	r.enter(1, next, between(1, next))
+}
+
+// Message 5 lacks its predecessor 4, and a later message arrives. The call of that one never waits.
+func TestGapEndsWhenSenderHasDroppedMessage(t *testing.T) {
+	t.Parallel()
+	var manyRuns spans
+	for i := range uint64(maxRuns + 1) {
+		manyRuns = manyRuns.plus(only(4 + 2*i))
+	}
+	for _, c := range []struct {
+		name       string
+		first, seq uint64
+		held       spans
+		wait       time.Duration
+	}{
+		{"it is still held", 1, 6, between(4, 6), GapTimeout},
+		{"it has expired", 1, 6, only(5), 0},
+		{"all have expired", 1, 6, nil, 0},
+		{"the list has too many messages", 1, 5 + maxHeld, between(4, 5+maxHeld), GapTimeout},
+		{"the list has too many runs", 1, 100, manyRuns, GapTimeout},
+		{"the sender has restarted, so other servers may have it", minJump, minJump, nil, GapTimeout},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, began := newReceiver(t), time.Now()
+			oldest := r.enter(1, 5, only(4))
+			waited := make(chan time.Duration, 1)
+			go func() {
+				if _, err := oldest.await(t.Context()); err != nil {
+					t.Error(err)
+				}
+				waited <- time.Since(began)
+			}()
+			synctest.Wait()
+			latest := r.enter(c.first, c.seq, c.held)
+			latest.Lock()
+			latest.waiting = latest.waiting.plus(latest.held.minus(only(4))) // Only 4 is missing.
+			latest.Unlock()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			latest.isBehind(ctx, creditPerCall)
+			if ctx.Err() != nil {
+				t.Errorf("%s: the call waits", c.name)
+			}
+			if got := <-waited; got != c.wait {
+				t.Errorf("%s: the message has waited %v, want %v", c.name, got, c.wait)
+			}
+		})
+	}
 }

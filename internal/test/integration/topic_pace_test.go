@@ -168,3 +168,31 @@ func TestTopicCountsOnlyOwnSubscription(t *testing.T) {
 		}
 	})
 }
+
+// The oldest repaired messages list predecessors that have expired since. Neither the subscriber
+// nor the sender waits for those.
+func TestTopicWaitsForNoExpiredMessage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, l := newTopic(t, p2ptest.Config{Seed: 1}, 4, tapestry.WithRepairBuffer(8*time.Second, 1<<20))
+		sender, away := c.Live[0], c.Live[3]
+		feed := func(count int) (longest time.Duration) {
+			for range count {
+				began := time.Now()
+				l.send(t.Context(), sender, 20*time.Second)
+				longest = max(longest, time.Since(began))
+				sleep(500 * time.Millisecond)
+			}
+			return longest
+		}
+		feed(1)
+		c.Kill(away)
+		feed(24)
+		away = c.Restart(away, away.Disk)
+		longest := feed(12)
+		got, missed := l.of(away)
+		if longest > 2*time.Second || missed == 0 || len(got)+missed != len(l.calls) {
+			t.Errorf("a call took %v; of %d messages, it has %v, and was told of %d", longest, len(l.calls), got, missed)
+		}
+	})
+}
