@@ -53,6 +53,7 @@ type unconfirmedSubtree struct {
 type recipient struct {
 	listed     bool      // a root listed the server (as opposed to the server reporting itself)
 	subscribed bool      // a root has listed it in the first round
+	published  bool      // a root has listed it in any round, so its backlog is not stale
 	answered   bool      // the server answered, or does not support RouteToAll
 	queued     bool      // the message waits there for its predecessors
 	busy       bool      // the server is alive, but overloaded or still running its handler
@@ -120,6 +121,7 @@ func (d *delivery) applyRootReplies(replies []*wire.ServersReply) {
 			}
 			if to := d.servers[id]; to != nil {
 				to.silent = to.gone
+				to.published = true
 			}
 		}
 	}
@@ -141,6 +143,7 @@ func (d *delivery) addRecipients(ids []byte, listed bool) {
 			d.servers[id] = to
 		}
 		to.gone, to.silent = false, false
+		to.published = to.published || listed
 	}
 }
 

@@ -41,7 +41,8 @@ type order struct {
 	credit   int                      // see backlog.go
 	first    uint64                   // of the sender's latest run from which a message was handled
 	since    uint64                   // the oldest message that is known to be of this subscription
-	missed   uint64                   // not yet reported to the handler
+	skipped  spans                    // closed since the latest turn; those from since on count as missed
+	missed   uint64                   // further ones, not yet reported to the handler
 	unsaved  bool                     // closed has a number that the inbox lacks
 	restored bool                     // an earlier run may have handled more than closed has
 	saved    time.Time                // when closed was last persisted
@@ -121,6 +122,7 @@ func (t *turn) enter() bool {
 		t.filled = time.Now()
 	}
 	t.waiting, t.turns[seq] = t.waiting.plus(only(seq)), make(chan struct{})
+	t.since = min(t.since, seq) // The handler must learn of every gap after a message that it gets.
 	t.release()
 	for seq := range t.absent().when(!t.isQueued()).all() { // An earlier run of this node may have handled it.
 		if o := t.service.outcomeOf(t.stream, seq); o == handled || o == failed {
@@ -144,7 +146,15 @@ func (t *turn) release() {
 	}
 }
 
-// refuse skips a message that may be a duplicate.
+// isStale reports whether the sender has kept m only for other servers, and it is older than this
+// subscription. The messages that replaced it may be gone.
+func (t *turn) isStale(m *wire.ServersMessage) bool {
+	t.Lock()
+	defer t.Unlock()
+	return m.Repair && !m.ToAll && t.header.Seq < t.since
+}
+
+// refuse skips a message that is stale, or may be a duplicate.
 func (t *turn) refuse() {
 	t.Lock()
 	defer t.Unlock()
@@ -153,7 +163,8 @@ func (t *turn) refuse() {
 }
 
 func (t *turn) skip(lost spans) {
-	t.closed, t.missed = t.closed.plus(lost).covered(maxClosedRuns), t.missed+lost.minus(between(0, t.since)).count()
+	t.closed = t.closed.plus(lost).covered(maxClosedRuns)
+	t.skipped = t.skipped.plus(lost).covered(maxClosedRuns)
 	t.unsaved = t.unsaved || len(lost) > 0
 	t.notify()
 }
@@ -186,7 +197,8 @@ func (t *turn) await(ctx context.Context) (missed uint64, _ error) {
 		gap = t.neverHandled(gap)
 	}
 	t.unknown = t.unknown.plus(lost.intersect(unknown).minus(between(0, max(t.since, t.first)))).newest(anyCount)
-	missed = t.missed + gap.minus(between(0, t.since)).count()
+	missed = t.missed + gap.plus(t.skipped).minus(between(0, t.since)).count()
+	t.skipped = nil
 	unsaved, seq := t.unsaved || len(lost) > 0 || h.First > t.first || t.restored || time.Since(t.saved) > time.Minute, only(h.Seq)
 	t.closed, t.waiting, t.starting = t.closed.plus(lost).plus(seq).covered(maxClosedRuns), t.waiting.minus(seq), t.starting.plus(seq)
 	t.first, t.missed, t.unsaved, t.restored = max(t.first, h.First), 0, false, false

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -134,5 +135,49 @@ func TestGapEndsWhenSenderHasDroppedMessage(t *testing.T) {
 				t.Errorf("%s: the message has waited %v, want %v", c.name, got, c.wait)
 			}
 		})
+	}
+}
+
+// A message was skipped as older than the subscription, but then an even older one is delivered.
+func TestMissedCountsFromOldestDeliveredMessage(t *testing.T) {
+	t.Parallel()
+	r := newReceiver(t)
+	r.enter(1, 9, between(5, 9))
+	repaired := func(seq uint64) *turn {
+		turn, _ := r.turnOf(stream{}, &wire.ServersMessage{Repair: true}, &wire.ServersHeader{First: 1, Seq: seq}, true)
+		return turn
+	}
+	repaired(4).refuse()
+	repaired(7).refuse()
+	oldest := repaired(5)
+	oldest.enter()
+	if missed, err := oldest.await(t.Context()); missed != 1 || err != nil {
+		t.Errorf("got %d, %v; want 1 missed message", missed, err)
+	}
+}
+
+// A server that a root has listed during the call gets the message later, whatever it has answered.
+func TestBacklogOfListedServerIsNotStale(t *testing.T) {
+	t.Parallel()
+	s, err := Open(t.Context(), serving{}, Config{RepairBytes: 1 << 20})
+	if err != nil {
+		t.Fatal(err)
+	}
+	expires := time.Now().Add(time.Hour)
+	restarting, withdrawn := idspace.ID{1}, idspace.ID{2}
+	d := &delivery{
+		keptMessage: &keptMessage{message: new(wire.ServersMessage), header: &wire.ServersHeader{Seq: 1}, expires: expires},
+		servers:     map[idspace.ID]*recipient{},
+	}
+	d.startWith(audience{servers: []knownServer{{id: restarting}, {id: withdrawn}}, at: time.Now()})
+	d.addRecipients(restarting[:], true)
+	for id, to := range d.servers {
+		d.applyServerAnswer(id, to, new(wire.ServersAnswer), nil)
+	}
+	s.end(d, expires)
+	for id, want := range map[idspace.ID]bool{restarting: true, withdrawn: false} {
+		if got := s.buffer.streams[stream{}].backlogs[id].subscribed.has(1); got != want {
+			t.Errorf("%v counts as subscribed: %v, want %v", id, got, want)
+		}
 	}
 }

@@ -156,7 +156,9 @@ func (s *Service) end(d *delivery, expires time.Time) {
 	ks.incomplete, ks.unreachable = ks.incomplete || d.incomplete, distinct(append(ks.unreachable, d.unreachable...))
 	for _, id := range lacking {
 		b, to := s.lacks(ks, id, seq), d.servers[id]
-		b.queued, b.attempted, b.subscribed = b.queued.plus(seq.when(to.queued)), b.attempted.plus(seq.when(!to.maybeAt.IsZero())), b.subscribed.plus(seq.when(to.subscribed))
+		b.queued = b.queued.plus(seq.when(to.queued))
+		b.attempted = b.attempted.plus(seq.when(!to.maybeAt.IsZero()))
+		b.subscribed = b.subscribed.plus(seq.when(to.subscribed || to.published))
 	}
 	s.shrink()
 }

@@ -21,7 +21,7 @@ type backlog struct {
 	confirmed  spans
 	queued     spans // they wait at the server
 	attempted  spans // a copy may have arrived
-	subscribed spans // the server was known when their calls began
+	subscribed spans // the server was known during their calls
 	draining   bool
 }
 

@@ -119,7 +119,9 @@ func (s *Service) startHandler(in overlay.Inbound, m *wire.ServersMessage, h *wi
 	if err != nil && t != nil && !s.inbox.covers(sentAt(h)) { // The age in m may be a lie.
 		t.refuse()
 	}
-	if isNew && h != nil {
+	if isNew && t != nil && t.isStale(m) {
+		t.refuse()
+	} else if isNew && h != nil {
 		s.keepCopy(from, m, h)
 	}
 	if isNew && t != nil {

@@ -169,6 +169,33 @@ func TestTopicCountsOnlyOwnSubscription(t *testing.T) {
 	})
 }
 
+// A message that is kept for a subscriber that has left is stale. A late subscriber gets it only
+// from another subscriber, while the sender is silent, and is then told of the gap that follows.
+func TestTopicLateSubscriberHasNoSilentGap(t *testing.T) {
+	t.Parallel()
+	for pause, want := range map[time.Duration]string{0: "[6 7] 0", 20 * time.Second: "[1 6 7] 4"} {
+		synctest.Test(t, func(t *testing.T) {
+			c, l := newTopic(t, p2ptest.Config{Seed: 1}, 4)
+			sender, late := c.Live[0], c.Live[1]
+			feed := func(count int) {
+				for range count {
+					l.send(t.Context(), sender, time.Second)
+					sleep(time.Second)
+				}
+			}
+			feed(1)
+			c.Shutdown(c.Live[3])
+			feed(5)
+			check(t, late.PublishObject(t.Context(), topic, app))
+			sleep(pause)
+			feed(2)
+			if got, missed := l.of(late); fmt.Sprint(got, missed) != want {
+				t.Errorf("after a pause of %v, it has %v, and was told of %d; want %s", pause, got, missed, want)
+			}
+		})
+	}
+}
+
 // The oldest repaired messages list predecessors that have expired since. Neither the subscriber
 // nor the sender waits for those.
 func TestTopicWaitsForNoExpiredMessage(t *testing.T) {

@@ -177,6 +177,12 @@ func TestTopicHistories(t *testing.T) {
 				if rng.IntN(4) == 0 {
 					late := c.Add()
 					sleep(2 * time.Second) // It refuses the retransmissions of its first second.
+					if rng.IntN(2) == 0 {  // The next message is kept for one that has left.
+						last := len(subscribers) - 1
+						check(t, subscribers[last].UnpublishObject(t.Context(), topic, app))
+						subscribers = subscribers[:last]
+						traffic()
+					}
 					check(t, late.PublishObject(t.Context(), topic, app))
 					subscribers, subscribed[late.ID()] = append(subscribers, late), time.Now()
 				}
@@ -201,10 +207,12 @@ func (l *topicLog) check(t *testing.T, m *nodetest.Member, agreed []int, subscri
 	got, missed := l.of(m)
 	var lost, mustReport []int
 	for n, call := range l.calls {
-		if slices.Contains(got, n) || call.began.Before(subscribed) {
+		// A subscription begins earlier if the handler gets an earlier message.
+		mayFollow := slices.ContainsFunc(got, func(other int) bool { return l.calls[other].from == call.from && !call.precedes(l.calls[other]) })
+		if slices.Contains(got, n) || (call.began.Before(subscribed) && !mayFollow) {
 			continue
 		}
-		counts := slices.ContainsFunc(got, func(other int) bool { return l.calls[other].precedes(call) && !l.calls[other].began.Before(subscribed) })
+		counts := slices.ContainsFunc(got, func(other int) bool { return l.calls[other].precedes(call) })
 		if lost = append(lost, n); slices.Contains(agreed, n) && !call.forgotten && counts {
 			mustReport = append(mustReport, n)
 		}
