@@ -35,6 +35,10 @@ type spread struct {
 	fastest time.Duration // the lowest within about fastestTTL, which is the time without a queue
 }
 
+// untested returns the service time that is assumed of another replica without samples. It is
+// optimistic, because only a call can tell.
+func (s spread) untested() time.Duration { return s.low / 4 }
+
 func (t *serviceTimes) add(now time.Time, took, latency time.Duration) {
 	if !t.holdsAt(latency) {
 		t.added = 0

@@ -174,7 +174,7 @@ func (e *estimate) losesMoreThan(other *estimate) bool {
 func (e *estimate) isOutrunBy(other *estimate) bool {
 	service := other.service.high
 	if other.timesFrom == nil {
-		service = e.service.low / 4 // optimistic, because only a call can tell
+		service = e.service.untested()
 	}
 	if other.timesFrom == nil && other.loss > poorLoss {
 		service = e.service.low

@@ -40,6 +40,7 @@ func (p *Picker[R]) Canceled(r R, began, now time.Time) {
 
 // elsewhere returns the lowest response times of the other included replicas or, without any,
 // those of s. Calls differ, so a service time that is unknown or longer is taken to be that of s.
+// An untested replica need not have the queue of s.
 func (p *Picker[R]) elsewhere(s *State, include func(*State) bool) (quickest spread, ok bool) {
 	own, _ := s.serviceTimes()
 	quickest = spread{low: s.Latency + own.low, high: s.Latency + own.high}
@@ -51,6 +52,9 @@ func (p *Picker[R]) elsewhere(s *State, include func(*State) bool) (quickest spr
 		t, from := other.serviceTimes()
 		if from == nil || t.low > own.low {
 			t = own
+		}
+		if from == nil {
+			t.low = own.untested()
 		}
 		t.low, t.high = other.Latency+t.low, other.Latency+t.high
 		if ok {

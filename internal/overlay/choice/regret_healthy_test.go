@@ -237,3 +237,25 @@ func TestRegretSlowReplicaDelaysFewCalls(t *testing.T) {
 		}
 	}
 }
+
+// The near replica's queue is full: it responds to half of the calls just in time, and lets the
+// others time out. The far replica would be too late with such a queue, but it is idle.
+func TestRegretFullQueueSpillsToIdleReplica(t *testing.T) {
+	for _, fullFrom := range []time.Duration{0, 4 * time.Second} {
+		s := newService(0, 1, 50*ms)
+		s.Interval, s.Timeout = 20*ms, 100*ms
+		s.Learning = int(fullFrom / s.Interval)
+		s.delay = func(c *caller, replica int, _ task) time.Duration {
+			switch {
+			case replica >= s.nearCount || c.Now < fullFrom:
+				return 10 * ms
+			case c.calls[replica]%2 == 0:
+				return s.Timeout
+			}
+			return 60 * ms
+		}
+		if got := s.choose(t); got.share(got.lost) > 0.1 {
+			t.Errorf("full after %v: %v", fullFrom, got)
+		}
+	}
+}
