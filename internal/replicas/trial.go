@@ -30,6 +30,8 @@ const (
 	forgiveness = 100
 	// Late trials warm a replica up. One in callsPerLateTrial spares the 95th percentile.
 	callsPerLateTrial = 25
+	// After maxLateTrials without a quick reply, one in callsPerTrial spares the 99th percentile.
+	maxLateTrials = 128
 	// Late replies may add delayPerCall to the mean time of a call, and delayBurst in a row. The unit
 	// is the time of a call at the alternative.
 	delayPerCall, delayBurst = 0.5, 500
@@ -108,7 +110,10 @@ func (t *trials) hasEarned(against *Evidence, slow, chosen *estimate, now time.T
 	excess := float64(min(slow.Latency, chosen.Latency)+slow.service.high-chosen.time()) / float64(chosen.time()+timeMargin)
 	if cost == 0 {
 		calls := max(callsPerLateTrial, excess/delayPerCall) * float64(callsPerLateTrial-against.headStart) / callsPerLateTrial
-		return isOverdue || (t.delay <= delayBurst && float64(t.picks-max(t.lateAt, against.tested.picks)) >= calls)
+		if slow.lateTrials == maxLateTrials {
+			calls = max(callsPerTrial, excess/delayPerCall)
+		}
+		return isOverdue || (t.delay <= delayBurst && float64(t.picks-t.lateAt) >= calls)
 	}
 	calls := min((minSamples+1)*max(excess, 0)*excess, callsPerTrial) // The longer the queue, the more calls were in it.
 	return isOverdue || float64(t.picks-against.tested.picks) >= calls || (against.onProbation && !isSlower(slow.time(), chosen.time()))

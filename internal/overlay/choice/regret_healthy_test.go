@@ -238,6 +238,40 @@ func TestRegretSlowReplicaDelaysFewCalls(t *testing.T) {
 	}
 }
 
+// Trials that keep failing end up too rare to set the 99th percentile, however many objects there
+// are.
+func TestRegretSlowReplicaSparesTheTail(t *testing.T) {
+	for _, c := range []struct {
+		objects int
+		work    time.Duration
+		sigma   float64
+		limit   float64
+	}{
+		{1, 100 * ms, 0, 0.01},
+		{1, 400 * ms, 0, 0.01},
+		{20, 400 * ms, 0, 0.01},
+		{1, 400 * ms, 0.2, 0.01},
+		{1, 400 * ms, 0.5, 0.02}, // Some trials pass by chance, and further calls follow.
+	} {
+		s := newService(0, 1, 20*ms)
+		s.setObjects(c.objects)
+		s.median, s.sigma = c.work, c.sigma
+		s.Interval, s.Learning, s.Measured = 100*ms, 6000, 3000
+		s.operate = func(_ *caller, o *operation) {
+			o.call(task{object: o.rng.IntN(c.objects), work: o.usualTask().work})
+		}
+		s.delay = func(_ *caller, replica int, t task) time.Duration {
+			if replica < s.nearCount {
+				return t.work
+			}
+			return 5 * ms
+		}
+		if got := s.choose(t); got.share(got.near) >= c.limit {
+			t.Errorf("%+v: %v", c, got)
+		}
+	}
+}
+
 // The near replica's queue is full: it responds to half of the calls just in time, and lets the
 // others time out. The far replica would be too late with such a queue, but it is idle.
 func TestRegretFullQueueSpillsToIdleReplica(t *testing.T) {
