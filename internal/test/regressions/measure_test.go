@@ -58,6 +58,9 @@ func (w *world) measureCalls(f figures) {
 		f["p95 ms"] = quantile(took, 0.95)
 	}
 	f["longest ms"] = quantile(took, 1)
+	if w.Event == "replacement" { // The longest call of all is the one that notices the crash.
+		f["final longest ms"] = quantile(took[len(took)*2/3:], 1)
+	}
 	if w.prefersNearest() {
 		f["far server %"] = percent(awaited, func(c *call) bool { return c.isFar })
 	}
