@@ -150,3 +150,17 @@ func TestSlowReplicaGetsOneShortCallAtATime(t *testing.T) {
 		t.Errorf("%d calls wait at the slow replica, want 1", atNear)
 	}
 }
+
+// The optimism that makes a timeout count must not excuse a refusal. The untested replica would get
+// only calls that the detour has left too little time, and so stay untested.
+func TestRefusalCountsIfItLeavesTooLittleTimeForUsualWork(t *testing.T) {
+	const work = 10 * time.Millisecond
+	c, near, far := nearAndFar()
+	for range minSamples {
+		c.respond(time.Second, func(*server) time.Duration { return work })
+	}
+	c.Declined(near, c.now.Add(-near.Latency), Call{Now: c.now, Deadline: c.now.Add(far.Latency + work)})
+	if near.own.failures != 1 {
+		t.Errorf("got %d failures, want 1", near.own.failures)
+	}
+}

@@ -14,7 +14,9 @@ func (p *Picker[R]) TimedOut(r R, began, now time.Time) {
 	for _, e := range s.evidence(new([2]*Evidence)) {
 		e.times.missed = max(e.times.missed, now.Sub(began))
 	}
-	if quickest, _ := p.elsewhere(s, (*State).usable); now.Sub(began) > quickest.low {
+	own, _ := s.serviceTimes()
+	withoutQueue := spread{low: own.untested()}
+	if quickest, _ := p.elsewhere(s, withoutQueue, (*State).usable); now.Sub(began) > quickest.low {
 		p.Failed(r, began, now)
 	} else {
 		p.Inconclusive(r)
@@ -26,7 +28,8 @@ func (p *Picker[R]) TimedOut(r R, began, now time.Time) {
 // to fail.
 func (p *Picker[R]) Canceled(r R, began, now time.Time) {
 	s := r.state()
-	quickest, ok := p.elsewhere(s, (*State).usable)
+	own, _ := s.serviceTimes()
+	quickest, ok := p.elsewhere(s, own, (*State).usable)
 	if !ok {
 		quickest.high += minStall
 	}
@@ -39,9 +42,9 @@ func (p *Picker[R]) Canceled(r R, began, now time.Time) {
 }
 
 // elsewhere returns the lowest response times of the other included replicas or, without any,
-// those of s. Calls differ, so a service time that is unknown or longer is taken to be that of s.
-// An untested replica need not have the queue of s.
-func (p *Picker[R]) elsewhere(s *State, include func(*State) bool) (quickest spread, ok bool) {
+// those of s. Calls differ, so a service time that is longer is taken to be that of s. assumed stands
+// in for one that is unknown.
+func (p *Picker[R]) elsewhere(s *State, assumed spread, include func(*State) bool) (quickest spread, ok bool) {
 	own, _ := s.serviceTimes()
 	quickest = spread{low: s.Latency + own.low, high: s.Latency + own.high}
 	for _, r := range p.Replicas {
@@ -50,11 +53,10 @@ func (p *Picker[R]) elsewhere(s *State, include func(*State) bool) (quickest spr
 			continue
 		}
 		t, from := other.serviceTimes()
-		if from == nil || t.low > own.low {
-			t = own
-		}
 		if from == nil {
-			t.low = own.untested()
+			t = assumed
+		} else if t.low > own.low {
+			t = own
 		}
 		t.low, t.high = other.Latency+t.low, other.Latency+t.high
 		if ok {
@@ -74,7 +76,8 @@ func (p *Picker[R]) Declined(r R, began time.Time, c Call) (pause time.Duration)
 		other.estimate(&e, &c)
 		return e.loss < hopelessLoss && !e.refuses()
 	}
-	if next, ok := p.elsewhere(s, mayServe); ok && !c.hasTimeFor(next.low) && c.hasTimeFor(next.low-now.Sub(began)) {
+	own, _ := s.serviceTimes()
+	if next, ok := p.elsewhere(s, own, mayServe); ok && !c.hasTimeFor(next.low) && c.hasTimeFor(next.low-now.Sub(began)) {
 		p.Failed(r, began, now) // The detour has cost the call.
 	} else {
 		p.Inconclusive(r)
