@@ -42,8 +42,8 @@ func (p *Picker[R]) Canceled(r R, began, now time.Time) {
 }
 
 // elsewhere returns the lowest response times of the other included replicas or, without any,
-// those of s. Calls differ, so a service time that is longer is taken to be that of s. assumed stands
-// in for one that is unknown.
+// those of s. Calls differ, so a service time that is longer is taken to be that of s. assumed
+// stands in for one that is unknown.
 func (p *Picker[R]) elsewhere(s *State, assumed spread, include func(*State) bool) (quickest spread, ok bool) {
 	own, _ := s.serviceTimes()
 	quickest = spread{low: s.Latency + own.low, high: s.Latency + own.high}

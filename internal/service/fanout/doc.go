@@ -10,6 +10,6 @@
 // retries are safe. The sender numbers and signs its messages to an object (outbox.go, header.go),
 // and a server handles them in order (order.go, backlog.go).
 //
-// Sender and servers keep a message until it is settled (buffer.go). The functions in plan.go decide
-// who repairs it: the sender (repair.go, search.go), or else the servers (gossip.go).
+// Sender and servers keep a message until it is settled (buffer.go). The functions in plan.go
+// decide who repairs it: the sender (repair.go, search.go), or else the servers (gossip.go).
 package fanout

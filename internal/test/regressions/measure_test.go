@@ -111,8 +111,8 @@ func (w *world) measureServers(f figures) {
 	}
 }
 
-// gaps returns the number of successful calls that s lacks, although it has handled an earlier and a
-// later one of the same caller and object. The caller holds s.mu.
+// gaps returns the number of successful calls that s lacks, although it has handled an earlier and
+// a later one of the same caller and object. The caller holds s.mu.
 func (w *world) gaps(s *server) (count int) {
 	type stream struct {
 		caller *member
