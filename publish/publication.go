@@ -209,12 +209,17 @@ func (ps *publications) rollBack(e env.Env, pub *publication, why env.Status) {
 			failed = append(failed, guid)
 		}
 	}
+	ps.withdrawFailed(e, pub.app, failed)
+}
+
+// withdrawFailed sends tombstones for objects that a failed publish has left unserved.
+func (ps *publications) withdrawFailed(e env.Env, app string, failed []idspace.ID) {
 	if len(failed) >= minBatch {
-		ps.beginBatch(e, &publication{app: pub.app, objects: failed, withdrawn: true}, ps.build(failed), e.Now().Add(ps.giveUp))
+		ps.beginBatch(e, &publication{app: app, objects: failed, withdrawn: true}, ps.build(failed), e.Now().Add(ps.giveUp))
 		return
 	}
 	for _, guid := range failed {
-		ps.beginSingle(e, pub.key(guid), &publication{withdrawn: true})
+		ps.beginSingle(e, pointers.Key{GUID: guid, App: app}, &publication{withdrawn: true})
 	}
 }
 
@@ -254,6 +259,12 @@ func (ps *publications) supersedeWithdrawal(e env.Env, key pointers.Key) {
 	if old := ps.singles[key]; old != nil && old.withdrawn {
 		ps.supersede(e, old)
 	}
+}
+
+// hasLivePointer reports whether this node stores its own pointer to key, apart from any run.
+func (ps *publications) hasLivePointer(key pointers.Key) bool {
+	p := ps.store.Find(key, ps.self)
+	return p != nil && p.State == pointers.Live
 }
 
 // isRunning reports whether a publication of o is running, alone or in a batch.

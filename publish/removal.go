@@ -42,7 +42,9 @@ const (
 // tryBegin begins w as a removal, and reports whether that was possible. If not, w needs
 // tombstones.
 func (rm *removals) tryBegin(e env.Env, w withdrawal) bool {
-	needsTombstone := func(guid idspace.ID) bool { return !rm.served.Removable(w.key(guid)) }
+	needsTombstone := func(guid idspace.ID) bool {
+		return !rm.served.Removable(w.key(guid)) || rm.publications.hasLivePointer(w.key(guid))
+	}
 	if !rm.router.Active() || slices.ContainsFunc(w.objects, needsTombstone) {
 		return false
 	}

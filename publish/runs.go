@@ -114,6 +114,7 @@ func (rs *runs) outrank(e env.Env, seg *pointers.Segment) {
 // settle removes the objects that have failed from a new run, and moves the others out of their
 // previous places.
 func (rs *runs) settle(e env.Env, seg *pointers.Segment, failed []int) {
+	var strays []idspace.ID
 	for _, i := range failed {
 		rs.served.RemoveFromSegment(seg, i)
 		// At a node that lacks runs, the failed pointer has replaced the earlier one.
@@ -129,9 +130,14 @@ func (rs *runs) settle(e env.Env, seg *pointers.Segment, failed []int) {
 			rs.republisher.schedule(e, o.Batch(), 0)
 		default: // Its own publish has failed too.
 			rs.served.Remove(key)
-			rs.placement.Forget(e, []pointers.Key{key})
+		}
+		// A pointer that has replaced an earlier record, even a tombstone, is on that record's paths,
+		// and so outlasts the offers.
+		if !rs.served.Has(key) && rs.store.Find(key, rs.self) != nil {
+			strays = append(strays, key.GUID)
 		}
 	}
+	rs.publications.withdrawFailed(e, seg.App, strays)
 	if !seg.State.Dropped {
 		places := rs.served.Len()
 		rs.placement.Forget(e, rs.served.MarkSegmentPlaced(seg))

@@ -103,6 +103,8 @@ func TestOverlappingCallsAgreeWithLookups(t *testing.T) {
 func TestOverlappingCallsRegressions(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Regressions[uint64](
+		208871749, // The pointers of a failed run replace tombstones at the server,
+		208871959, // and at a holder.
 		208871747, // Full roots refuse an object of a batch.
 		208871894, // A full node gains capacity after four minutes.
 	), overlapCalls)
@@ -166,6 +168,44 @@ func overlapCalls(t *testing.T, seed uint64) {
 	if err := s.node.Check(); err != nil {
 		t.Error(err)
 	}
+}
+
+// The pointers that a run has become for older nodes take over the paths of earlier records, and so
+// outlast the upgrade of those nodes.
+func TestWithdrawalAfterUpgradeLeavesNoPointer(t *testing.T) {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(4, 4, 100)), func(t *testing.T, seed uint64) {
+		n := newRunNet(t, seed, 6, pointers.Limits{})
+		n.features = 0
+		n.overlay(2)
+		s, guids := n.hosts[0], n.objects(40, -1)
+		part, _ := batch.Build(idspace.Hex, guids, 4)
+		withdraw := func(c env.Call) env.Local { return &env.UnpublishBatchRequest{Call: c, App: "test", Part: part} }
+		s.do(time.Minute, func(c env.Call) env.Local { return &env.PublishBatchRequest{Call: c, App: "test", Part: part} })
+		if seed&1 != 0 {
+			s.do(time.Minute, withdraw)
+		}
+		s.publishRun(guids)
+		n.run(time.Minute)
+		n.features = wire.Features
+		for _, h := range n.hosts[6:] {
+			h.reboot(nil)
+		}
+		if seed&2 != 0 { // A failed merge gives the run a new sequence.
+			n.run(time.Minute)
+			s.do(time.Minute, func(c env.Call) env.Local {
+				return &env.PublishRunRequest{Call: c, List: n.list("test", guids[:20], 4), Existing: true, Deadline: s.deadline(time.Millisecond)}
+			})
+		}
+		n.run(5 * time.Minute)
+		s.do(time.Minute, withdraw)
+		n.run(time.Second)
+		for _, h := range n.hosts {
+			if slices.ContainsFunc(guids, h.holds) {
+				t.Errorf("%s holds a withdrawn object", h.id.Short())
+			}
+		}
+	})
 }
 
 // Pulls wait for minutes behind earlier ones.
