@@ -139,11 +139,11 @@ func (r *Router) shouldProxy(m *wire.Routed, from idspace.ID) bool {
 }
 
 // viaProxy returns the outgoing request and the next hop for a request that this joining node
-// forwards. If the neighbor map has a node closer to the key, that node is the next hop. Otherwise
+// forwards. If the neighbor map has a node closer to the target, that node is the next hop. Otherwise
 // this node is the future root (soon is true), and the request goes to a proxy with this node
 // excluded from routing. If m.Excluded is full, the hop is RULE_ROOT and the caller must refuse m.
 func (r *Router) viaProxy(m *wire.Routed) (out *wire.Routed, hop surrogate.Hop, soon bool) {
-	hop = r.tables.Next(wire.ID(m.Key), surrogate.Skip{Excluded: wire.IDs(m.Excluded)})
+	hop = r.nextHop(m, nil)
 	switch {
 	case ByWayOfMembers(m):
 		return m, r.proxy(m, nil), true

@@ -47,13 +47,17 @@ func (p *testNetwork) addNode(self string, neighbors ...string) *testNode {
 	s.router.Serve(wire.BodyKind_BODY_MESSAGE, s)
 	s.router.Serve(wire.BodyKind_BODY_LOCATE, s)
 	for _, n := range neighbors {
-		id := digits(n)
-		s.tables.Map.Insert(neighbormap.Neighbor{ID: id, RTT: 10 * time.Millisecond})
-		table.Open(id).Mine = wire.Use_USE_SOLE
-		table.Sample(id, 10*time.Millisecond)
+		s.addNeighbor(n)
 	}
 	p.nodes[s.self] = s
 	return s
+}
+
+func (s *testNode) addNeighbor(prefix string) {
+	id := digits(prefix)
+	s.tables.Map.Insert(neighbormap.Neighbor{ID: id, RTT: 10 * time.Millisecond})
+	s.links.Open(id).Mine = wire.Use_USE_SOLE
+	s.links.Sample(id, 10*time.Millisecond)
 }
 
 func (s *testNode) activate() *testNode {

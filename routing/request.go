@@ -127,7 +127,9 @@ type decision struct {
 // decide chooses the next hop of a request and calls its upcall. It then completes, refuses or
 // forwards the request.
 func (r *Router) decide(e env.Env, v inbound) {
-	v.msg = r.skipStaleRouters(v.msg)
+	if !r.shouldProxy(v.msg, v.from) { // A router that a joining node does not know may well be alive.
+		v.msg = r.skipStaleRouters(v.msg)
+	}
 	u := r.upcall(v.msg.BodyKind)
 	if u == nil {
 		r.refuse(e, v.msg, v.from, wire.Refusal_REFUSAL_NO_HANDLER)
