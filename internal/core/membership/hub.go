@@ -133,7 +133,8 @@ func (q *probeQueue) maybeCutOff(now mono.Time) (ids []idspace.ID) {
 		return nil
 	}
 	for _, p := range q.known.order {
-		if p.gone && !p.left && q.tables.Map.FillsHole(p.id) {
+		foundDead := (p.gone || p.recheck) && !p.left // A merge clears only gone.
+		if foundDead && q.tables.Map.FillsHole(p.id) {
 			ids = append(ids, p.id)
 		}
 	}

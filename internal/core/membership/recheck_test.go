@@ -24,3 +24,21 @@ func TestLateRechecksAreSpacedAndBounded(t *testing.T) {
 		}
 	}
 }
+
+// A merge clears the marks of dead nodes, but shows no way to reach them. Under high churn, such a
+// node must still be rechecked, and count as possibly cut off until then.
+func TestRecheckOutlastsMerge(t *testing.T) {
+	e := newPartEnv(t, surrogate.Active)
+	q, dead := e.newProbeQueue(1), e.known.find(e.learn("a"))
+	e.known.markGone(dead.id, e.Now().Add(deadRetryDelay))
+	dead.recheck = true
+	e.known.clearAllGone(e.Now())
+
+	q.hubDeclinedUntil = e.Now().Add(unreachableTTL)
+	if got := q.maybeCutOff(e.Now()); len(got) != 1 {
+		t.Errorf("%d nodes may be cut off, want 1", len(got))
+	}
+	e.tables.Away = []idspace.ID{e.learn("b")}
+	q.recheckDead(e)
+	e.expect("probe a")
+}

@@ -49,10 +49,11 @@ func (q *probeQueue) notWorthProbing(e env.Env, p *knownNode, use wire.Use) bool
 const lateRechecks = 2
 
 // needsRecheck reports whether to probe a dead neighbor once more. Where links are not transitive,
-// the helpers of its last probe may all have been cut off too.
+// the helpers of its last probe may all have been cut off too. That a merge has cleared p.gone
+// is no evidence that p can be reached, so the recheck stays due.
 func (q *probeQueue) needsRecheck(e env.Env, p *knownNode, use wire.Use) bool {
 	isDue := p.recheck || (p.lateRechecks > 0 && !p.ignored(e.Now(), use))
-	return isDue && p.gone && q.suspectsCuts() && q.links.MayHaveHub() && use >= wire.Use_USE_SOLE
+	return isDue && q.suspectsCuts() && q.links.MayHaveHub() && use >= wire.Use_USE_SOLE
 }
 
 // suspectsCuts reports whether this node knows that some members cannot reach each other.
