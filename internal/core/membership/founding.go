@@ -17,6 +17,13 @@ type foundingClaim struct {
 	call  env.Call  // the join that the claim belongs to
 	since mono.Time // since when all refusals came from nodes with larger IDs; else 0
 	turn  int       // number of join attempts at time since
+	// reached lists the nodes on the trails of those refusals. It outlasts the discovery of seeds.
+	reached []idspace.ID
+}
+
+// hasReachedAll reports whether the refused requests have passed through all the given seeds.
+func (f *foundingClaim) hasReachedAll(seeds []idspace.ID) bool {
+	return !slices.ContainsFunc(seeds, func(id idspace.ID) bool { return !slices.Contains(f.reached, id) })
 }
 
 // foundingDelay is how long this node must have had the smallest ID among the joining nodes before
@@ -44,15 +51,18 @@ func (j *joiner) onRefused(e env.Env, r *wire.Routed) {
 	}
 	smallest := r.Refusal == wire.Refusal_REFUSAL_NOT_JOINED &&
 		!slices.ContainsFunc(wire.IDs(r.Trail), func(id idspace.ID) bool { return idspace.Compare(id, j.tables.Self) < 0 })
+	f.reached = append(f.reached, wire.IDs(r.Trail)...)
 	switch {
 	case !smallest, j.attempt.more: // a seed that is not yet discovered may be a member
 		f.since = 0
+		f.reached = nil
 	case f.since == 0:
 		f.since, f.turn = e.Now(), j.attempt.turn
 	}
 	turns := j.attempt.turn - f.turn
 	hasWaited := e.Now().Sub(f.since) >= foundingDelay && turns >= len(j.attempt.seeds)
-	if f.since != 0 && (hasWaited || (j.attempt.eager && turns+1 >= len(j.attempt.seeds))) {
+	askedAll := turns+1 >= len(j.attempt.seeds) || f.hasReachedAll(j.attempt.seeds)
+	if f.since != 0 && (hasWaited || (j.attempt.eager && askedAll)) {
 		j.activate(e)
 		return
 	}

@@ -72,7 +72,9 @@ func (j *joiner) addSeeds(s *env.Seeds) {
 	}
 	now := (j.attempt.turn - 1) % len(j.attempt.seeds)
 	j.attempt.seeds = slices.Insert(j.attempt.seeds, now+1, added...)
-	j.attempt.turn, j.attempt.notJoinedRefusals, j.foundingClaim = now+1, 0, foundingClaim{}
+	j.attempt.turn = now + 1
+	j.attempt.notJoinedRefusals = 0
+	j.foundingClaim.since = 0
 }
 
 // enoughSeeds is the number of seeds at which a joiner stops adding seeds from lookup results.

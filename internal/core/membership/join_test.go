@@ -212,3 +212,25 @@ func TestSlowJoinOutlivesItsSeed(t *testing.T) {
 	e.wait(JoinTimeout)
 	e.expect("bob: join")
 }
+
+// An eager node with the smallest ID need not ask a seed that has forwarded one of its refused
+// requests, even if it discovered that seed later.
+func TestJoinFoundsOnceRefusalsCoverAllSeeds(t *testing.T) {
+	e := newSeeking(t)
+	e.j.attempt.eager = true
+	larger := func(i byte) idspace.ID { return idspace.ID{0xff, 0xff, i} }
+	e.j.attempt.seeds = []idspace.ID{larger(1), larger(2), larger(3)}
+	refuse := func(a, b idspace.ID) {
+		e.j.onReply(e, &wire.Routed{Call: e.j.attempt.request, Refusal: wire.Refusal_REFUSAL_NOT_JOINED, Trail: append(a[:], b[:]...)})
+	}
+	refuse(larger(1), larger(4))
+	if e.tables.Phase != surrogate.Joining {
+		t.Fatal("founded an overlay although two seeds may be members")
+	}
+	e.j.addSeeds(&env.Seeds{IDs: []idspace.ID{larger(4)}})
+	e.wait(JoinTimeout / 3)
+	refuse(larger(2), larger(3))
+	if e.tables.Phase != surrogate.Active {
+		t.Errorf("phase %v after refusals through all seeds, want active", e.tables.Phase)
+	}
+}
