@@ -45,7 +45,7 @@ func (r *Router) onBusyAck(e env.Env, t *transit) {
 		return
 	}
 	t.tried = append(t.tried, t.to)
-	hop := r.nextHop(t.msg, t.tried)
+	hop := r.hops.nextHop(t.msg, t.tried)
 	switch {
 	case !e.Now().Before(t.deadline):
 		drop(e, "deadline", t.from)

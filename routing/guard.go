@@ -62,7 +62,7 @@ func (r *Router) checkRoot(e env.Env, m *wire.Routed) rootCheck {
 	case r.guard == nil:
 		return rootCheck{}
 	}
-	switch found, by := r.guard.Judge(e, r.target(m), wire.IDs(m.Excluded)); found {
+	switch found, by := r.guard.Judge(e, r.hops.target(m), wire.IDs(m.Excluded)); found {
 	case HolesRelayed:
 		return rootCheck{why: unsure, wait: m.HopsLeft > 0 && r.links.Suspect(by), relay: by}
 	case HolesAsked:

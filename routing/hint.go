@@ -38,14 +38,14 @@ type Lead struct {
 //   - A hint may redirect it once to a specific node. It then follows hints, visiting no node
 //     twice.
 //   - From the first hop without a hint, it is routed by surrogate distance to its destination.
-func (r *Router) routeByHint(e env.Env, u Upcall, v inbound) (out *wire.Routed, hop surrogate.Hop, ok bool) {
+func (h hopSelector) routeByHint(e env.Env, u Upcall, v inbound) (out *wire.Routed, hop surrogate.Hop, ok bool) {
 	m := v.msg
 	leader, is := u.(Leader)
-	pastHints := m.Exact && !m.Follow && v.from != r.tables.Self // the third phase
-	if !is || pastHints || wire.ID(m.Key) == r.tables.Self {
+	pastHints := m.Exact && !m.Follow && v.from != h.tables.Self // the third phase
+	if !is || pastHints || wire.ID(m.Key) == h.tables.Self {
 		return nil, hop, false
 	}
-	open := func(to idspace.ID) bool { return r.mayFollow(v, to) }
+	open := func(to idspace.ID) bool { return h.mayFollow(v, to) }
 	hint, ok := leader.Lead(e, m, open)
 	redirected := ok && !m.Exact && !hint.Key.IsZero()
 	if !ok || (!redirected && !m.Exact) {
@@ -59,12 +59,12 @@ func (r *Router) routeByHint(e env.Env, u Upcall, v inbound) (out *wire.Routed, 
 	if open(hint.To) {
 		return out, surrogate.Hop{To: hint.To, Rule: wire.Rule_RULE_FOLLOW}, true
 	}
-	return out, r.nextHop(out, nil), redirected
+	return out, h.nextHop(out, nil), redirected
 }
 
 // mayFollow reports whether a route hint may send request v to the neighbor to.
-func (r *Router) mayFollow(v inbound, to idspace.ID) bool {
-	_, measured := r.links.RTT(to)
-	return measured && to != r.tables.Self && !r.links.Suspect(to) && !slices.Contains(v.missed, to) &&
+func (h hopSelector) mayFollow(v inbound, to idspace.ID) bool {
+	_, measured := h.links.RTT(to)
+	return measured && to != h.tables.Self && !h.links.Suspect(to) && !slices.Contains(v.missed, to) &&
 		!slices.Contains(wire.IDs(v.msg.Path), to) && !slices.Contains(wire.IDs(v.msg.Excluded), to)
 }

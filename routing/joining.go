@@ -143,7 +143,7 @@ func (r *Router) shouldProxy(m *wire.Routed, from idspace.ID) bool {
 // this node is the future root (soon is true), and the request goes to a proxy with this node
 // excluded from routing. If m.Excluded is full, the hop is RULE_ROOT and the caller must refuse m.
 func (r *Router) viaProxy(m *wire.Routed) (out *wire.Routed, hop surrogate.Hop, soon bool) {
-	hop = r.nextHop(m, nil)
+	hop = r.hops.nextHop(m, nil)
 	switch {
 	case ByWayOfMembers(m):
 		return m, r.proxy(m, nil), true

@@ -91,7 +91,7 @@ func (r *Router) sendBack(e env.Env, reply, request *wire.Routed) {
 	// The origin stops waiting at the request's deadline, so the reply expires then at the latest.
 	out.DeadlineMs = min(request.DeadlineMs, uint32(r.maxLife(out)/time.Millisecond))
 	origin := wire.ID(out.Key)
-	if reply.Refusal != wire.Refusal_REFUSAL_NONE || !r.canReplyDirectly(request) || !r.hasQuota(origin) {
+	if reply.Refusal != wire.Refusal_REFUSAL_NONE || !r.hops.canReplyDirectly(request) || !r.hasQuota(origin) {
 		r.onReply(e, out, r.tables.Self, request.App())
 		return
 	}
@@ -99,34 +99,6 @@ func (r *Router) sendBack(e env.Env, reply, request *wire.Routed) {
 	out.Path = nil
 	r.send(e, t, surrogate.Hop{To: origin})
 }
-
-// canReplyDirectly reports whether the reply to request may go directly to the origin instead of
-// retracing the request's path. The origin must be a neighbor, and the direct link must be no
-// slower than that path. The reply must retrace the path if a joining node on the path is waiting
-// for it.
-//
-// The caller never sends refusals directly, because a hop that sent the request twice must mark the
-// refusal as Resent.
-func (r *Router) canReplyDirectly(request *wire.Routed) bool {
-	switch request.BodyKind {
-	case wire.BodyKind_BODY_PUBLISH, wire.BodyKind_BODY_LOCATE, wire.BodyKind_BODY_MESSAGE:
-	default:
-		return false
-	}
-	if len(request.Path) <= idspace.Size || request.AwaitedMs != 0 {
-		return false
-	}
-	origin := idspace.ID(request.Path[:idspace.Size])
-	rtt, linked := r.links.RTT(origin)
-	spent := time.Duration(request.SpentUs) * time.Microsecond
-	queued := time.Duration(len(request.Path)/idspace.Size) * r.links.MeanQueueDelay()
-	return linked && !r.links.Suspect(origin) && rtt <= spent && spent+queued < congestedPathRTT
-}
-
-// congestedPathRTT is the total RTT of a request's path, including queues, at which the network is
-// assumed to be congested. The reply is then not sent directly to the origin, because the RTT of
-// the direct link may have been measured before the congestion began.
-const congestedPathRTT = time.Second
 
 // onReply passes a reply to the local state machine if the request originated here, and otherwise
 // forwards the reply toward the origin. If this node sent the request more than once, a refusal is
@@ -186,7 +158,7 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 	if t.path != nil { // the direct reply was not acknowledged; fall back to the reverse path
 		rest, t.path = t.path, nil
 	}
-	if t.skipped != nil && r.canRetrace(t) {
+	if t.skipped != nil && r.hops.canRetrace(t) {
 		rest, t.skipped = t.skipped, nil
 	}
 	for len(rest) > 0 {
@@ -205,7 +177,7 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 		}
 	}
 	origin := wire.ID(t.msg.Key)
-	hop := r.step(origin, surrogate.Skip{Tried: t.tried})
+	hop := r.hops.step(origin, surrogate.Skip{Tried: t.tried})
 	switch {
 	case hop.Wait || (hop.Rule == wire.Rule_RULE_ROOT && t.skipped != nil):
 		r.park(e, t) // The skipped node may just be slow, and the request cannot be repeated.
@@ -218,16 +190,6 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 		}
 		r.send(e, t, hop)
 	}
-}
-
-// canRetrace reports whether a node of t.skipped is worth a try: the last one is no longer
-// suspected, or another is an untried neighbor that responds.
-func (r *Router) canRetrace(t *transit) bool {
-	path := wire.IDs(t.skipped)
-	return !r.links.Suspect(path[len(path)-1]) || slices.ContainsFunc(path, func(id idspace.ID) bool {
-		_, linked := r.links.RTT(id)
-		return linked && !r.links.Suspect(id) && !slices.Contains(t.tried, id)
-	})
 }
 
 // maxEnvelopeTTL caps the deadline that a peer can set on an envelope.

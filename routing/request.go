@@ -21,7 +21,7 @@ func (r *Router) Route(e env.Env, m *wire.Routed) {
 // returns the chosen first hop, or zero if there is none yet.
 func (r *Router) RouteAround(e env.Env, m *wire.Routed, tried []idspace.ID) (first idspace.ID) {
 	r.initRequest(m)
-	first = r.nextHopAround(m, tried).To
+	first = r.hops.nextHopAround(m, tried).To
 	r.decide(e, inbound{msg: m, from: r.tables.Self, avoid: tried})
 	return first
 }
@@ -35,7 +35,7 @@ func (r *Router) RouteVia(e env.Env, m *wire.Routed, first idspace.ID) {
 	if _, linked := r.links.RTT(first); linked && m.BodyKind == wire.BodyKind_BODY_LOCATE && e.Conn(first).State == env.Open {
 		dial = 0 // A neighbor that hangs is then suspected before the next lookup chooses it.
 	}
-	r.forward(e, decision{out: m, from: r.tables.Self, hop: hop, note: r.newHopNote(m, hop), dial: dial})
+	r.forward(e, decision{out: m, from: r.tables.Self, hop: hop, note: r.hops.newHopNote(m, hop), dial: dial})
 }
 
 // initRequest sets the hop limit and the default deadline of a new request.
@@ -128,7 +128,7 @@ type decision struct {
 // forwards the request.
 func (r *Router) decide(e env.Env, v inbound) {
 	if !r.shouldProxy(v.msg, v.from) { // A router that a joining node does not know may well be alive.
-		v.msg = r.skipStaleRouters(v.msg)
+		v.msg = r.hops.skipStaleRouters(v.msg)
 	}
 	u := r.upcall(v.msg.BodyKind)
 	if u == nil {
@@ -148,7 +148,7 @@ func (r *Router) decide(e env.Env, v inbound) {
 	if p.hop.Rule == wire.Rule_RULE_ROOT && !r.proceedAsRoot(e, &p) {
 		return
 	}
-	p.note = r.newHopNote(p.msg, p.hop)
+	p.note = r.hops.newHopNote(p.msg, p.hop)
 	switch {
 	case r.runUpcall(e, u, &p):
 		r.recordConsumed(e, &p)
@@ -172,9 +172,9 @@ func (r *Router) chooseHop(e env.Env, u Upcall, v inbound) decision {
 	if p.viaProxy {
 		p.out, p.hop, p.soon = r.viaProxy(v.msg)
 	} else {
-		p.hop = r.nextHopAround(v.msg, v.avoid)
+		p.hop = r.hops.nextHopAround(v.msg, v.avoid)
 	}
-	if out, hop, ok := r.routeByHint(e, u, v); ok && !p.viaProxy {
+	if out, hop, ok := r.hops.routeByHint(e, u, v); ok && !p.viaProxy {
 		p.in, p.msg, p.out, p.hop = v.msg, out, out, hop
 	}
 	return p
@@ -221,18 +221,6 @@ func (r *Router) upcall(k wire.BodyKind) Upcall {
 	return r.upcalls[k]
 }
 
-// newHopNote returns this node's entry for the route trace of m, or nil unless m.Explain is set.
-func (r *Router) newHopNote(m *wire.Routed, hop surrogate.Hop) *wire.HopNote {
-	if !m.Explain {
-		return nil
-	}
-	rtt, _ := r.links.RTT(hop.To)
-	return &wire.HopNote{
-		Node: r.tables.Self[:], Rule: hop.Rule, Level: uint32(hop.Level), Digit: uint32(hop.Digit),
-		RttUs: uint64(rtt / time.Microsecond),
-	}
-}
-
 // refuse notifies the origin that request m cannot be served or forwarded.
 func (r *Router) refuse(e env.Env, m *wire.Routed, from idspace.ID, why wire.Refusal) {
 	if from == r.tables.Self {
@@ -247,42 +235,3 @@ func (r *Router) refuse(e env.Env, m *wire.Routed, from idspace.ID, why wire.Ref
 }
 
 func drop(e env.Env, why string, peer idspace.ID) { e.Emit(&env.Dropped{Why: why, Peer: peer}) }
-
-// nextHop returns the next hop of m, skipping the nodes in tried.
-func (r *Router) nextHop(m *wire.Routed, tried []idspace.ID) surrogate.Hop {
-	return r.step(r.target(m), surrogate.Skip{Excluded: wire.IDs(m.Excluded), Tried: tried})
-}
-
-// nextHopAround returns the next hop of m, preferring a node that is not in tried.
-func (r *Router) nextHopAround(m *wire.Routed, tried []idspace.ID) surrogate.Hop {
-	usual := r.nextHop(m, nil)
-	if len(tried) == 0 || usual.Rule == wire.Rule_RULE_ROOT {
-		return usual
-	}
-	if hop := r.nextHop(m, tried); !hop.Wait && hop.Rule != wire.Rule_RULE_ROOT {
-		return hop
-	}
-	return usual
-}
-
-// target returns the ID toward which this node routes m. This is normally m.Key. If the destination
-// is a client that is reached through other nodes, the target is the first of those nodes in
-// m.Routers.
-func (r *Router) target(m *wire.Routed) idspace.ID {
-	if key := wire.ID(m.Key); len(m.Routers) == 0 || key == r.tables.Self || r.links.IsClient(key) {
-		return key
-	}
-	return idspace.ID(m.Routers[:idspace.Size])
-}
-
-// skipStaleRouters handles a request for a client, which is reached through the nodes in m.Routers.
-// If the route to the first of them ends at this node, that router has left or no longer serves the
-// client. It is then removed from the list, and the next one is checked. Once the list is empty,
-// the request is routed to the client's own ID, since the client may have become a member.
-func (r *Router) skipStaleRouters(m *wire.Routed) *wire.Routed {
-	for to := r.target(m); to != wire.ID(m.Key) && r.nextHop(m, nil).Rule == wire.Rule_RULE_ROOT; to = r.target(m) {
-		m = m.Copy()
-		m.Routers = m.Routers[idspace.Size:]
-	}
-	return m
-}

@@ -1,7 +1,6 @@
 package routing
 
 import (
-	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
@@ -18,6 +17,7 @@ type Router struct {
 	cfg     Config
 	tables  *surrogate.Tables
 	links   *links.Table
+	hops    hopSelector
 	upcalls [wire.BodyKind_BODY_SELF_PROBE + 1]Upcall
 	guard   Guard // if nil, this node replies as root without a hole check
 
@@ -55,6 +55,7 @@ const (
 func New(cfg Config, tables *surrogate.Tables, table *links.Table) *Router {
 	return &Router{
 		cfg: cfg, tables: tables, links: table,
+		hops:    hopSelector{tables: tables, links: table},
 		joining: joining{proxied: make(map[uint64]mono.Time)},
 		pending: make(map[uint64]*transit), waiting: make(map[idspace.ID]int), pacer: newPacer(),
 		messages: make(map[sentCall]*transit),
@@ -111,16 +112,4 @@ func (r *Router) Pending() int {
 func (r *Router) Stretched(d time.Duration) time.Duration { return r.links.Stretched(d) }
 
 // Next returns the next hop from this node toward key.
-func (r *Router) Next(key idspace.ID) surrogate.Hop { return r.step(key, surrogate.Skip{}) }
-
-// step returns the next hop toward key. Unlike surrogate.Tables.Next, it also routes to this node's
-// clients, which are not in the routing tables.
-func (r *Router) step(key idspace.ID, skip surrogate.Skip) surrogate.Hop {
-	switch {
-	case !r.links.IsClient(key) || slices.Contains(skip.Excluded, key):
-		return r.tables.Next(key, skip)
-	case r.links.Suspect(key) || slices.Contains(skip.Tried, key):
-		return surrogate.Hop{Wait: true}
-	}
-	return surrogate.Hop{To: key, Rule: wire.Rule_RULE_CLIENT}
-}
+func (r *Router) Next(key idspace.ID) surrogate.Hop { return r.hops.step(key, surrogate.Skip{}) }

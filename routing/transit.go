@@ -140,7 +140,7 @@ func (r *Router) transmitNow(e env.Env, t *transit, hop surrogate.Hop) {
 
 func (r *Router) emitForwarded(e env.Env, out *wire.Routed, hop surrogate.Hop) {
 	e.Emit(&env.Forwarded{
-		Call: env.Call(out.Call), Kind: out.BodyKind, Key: r.target(out), To: hop.To,
+		Call: env.Call(out.Call), Kind: out.BodyKind, Key: r.hops.target(out), To: hop.To,
 		Rule: hop.Rule, Reply: out.Reply, Resent: out.Resent,
 	})
 }
@@ -233,7 +233,7 @@ func (r *Router) reroute(e env.Env, t *transit) {
 // sendRequest sends a request to its next hop. It repeats the routing decision if this node has
 // become the root in the meantime, or if the upcall has not seen the request yet.
 func (r *Router) sendRequest(e env.Env, t *transit) {
-	hop := r.nextHop(t.msg, t.tried)
+	hop := r.hops.nextHop(t.msg, t.tried)
 	if hop.Rule == wire.Rule_RULE_ROOT && !r.Active() && slices.Contains(wire.IDs(t.msg.Excluded), r.tables.Self) {
 		hop = r.proxy(t.msg, t.tried)
 	}
