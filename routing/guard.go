@@ -114,13 +114,13 @@ func (r *Router) copyForRelay(m *wire.Routed, o rootCheck) *wire.Routed {
 	if o.relay.IsZero() || !r.links.Linked(o.relay) || len(excluded) == wire.MaxExclude || slices.Contains(excluded, r.tables.Self) {
 		return nil
 	}
-	return r.excludingSelf(m)
+	return excluding(m, r.tables.Self)
 }
 
-// excludingSelf returns a copy of m that is routed as if this node did not exist.
-func (r *Router) excludingSelf(m *wire.Routed) *wire.Routed {
+// excluding returns a copy of m that is routed as if node id did not exist.
+func excluding(m *wire.Routed, id idspace.ID) *wire.Routed {
 	out := m.Copy()
-	out.Excluded = append(slices.Clone(m.Excluded), r.tables.Self[:]...)
+	out.Excluded = append(slices.Clone(m.Excluded), id[:]...)
 	return out
 }
 

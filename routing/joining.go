@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -13,11 +14,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// joining is the state for handling other nodes' requests before this node is a member
+// joining is the part that handles other nodes' requests before this node is a member
 // (docs/adr/0008-insertion.md). In the first phase, the router forwards the requests to members,
 // called proxies. In the second phase, it queues the requests until this node is a member, so that
 // a key never has two roots at the same time.
 type joining struct {
+	cfg    *Config
+	tables *surrogate.Tables
+	links  *links.Table
+	hops   hopSelector
+
 	// proxies are the members that reply in place of this node, best first. The last one is the seed
 	// (the bootstrap peer).
 	proxies []idspace.ID
@@ -46,14 +52,45 @@ func (r *Router) Defer(e env.Env, to ...idspace.ID) {
 // forwarding them to a proxy. The router posts env.Drained once all requests forwarded earlier have
 // been answered or have timed out.
 func (r *Router) Hold(e env.Env) {
-	r.joining.holding = true
-	r.checkDrained(e)
+	r.joining.startHolding(e)
 }
 
-func (r *Router) checkDrained(e env.Env) {
-	proxied := r.joining.proxied
+// OnActivated is called when this node becomes a member and may reply as root. It routes the
+// requests that were queued during the join.
+func (r *Router) OnActivated(e env.Env) {
+	r.joining.untrackAll(e)
+	r.release(e)
+}
+
+// release routes the requests that were queued during the join. It filters duplicates again,
+// because copies of one request may have arrived over different paths.
+func (r *Router) release(e env.Env) {
+	for _, h := range r.joining.stopHolding() {
+		r.charge(h.from, -1)
+		if !r.handleDuplicate(e, h.msg) {
+			r.decide(e, h.aged(e.Now()))
+		}
+	}
+}
+
+func (j *joining) startHolding(e env.Env) {
+	j.holding = true
+	j.checkDrained(e)
+}
+
+// stopHolding returns the queued requests, oldest first, and empties the queue.
+func (j *joining) stopHolding() []heldRequest {
+	held := j.held
+	j.holding = false
+	j.held = nil
+	return held
+}
+
+// checkDrained posts env.Drained in the second phase, once no proxied request awaits its reply.
+func (j *joining) checkDrained(e env.Env) {
+	proxied := j.proxied
 	maps.DeleteFunc(proxied, func(_ uint64, until mono.Time) bool { return until <= e.Now() })
-	if !r.joining.holding {
+	if !j.holding {
 		return
 	}
 	if len(proxied) == 0 {
@@ -61,27 +98,6 @@ func (r *Router) checkDrained(e env.Env) {
 	} else {
 		first := slices.MinFunc(slices.Collect(maps.Values(proxied)), cmp.Compare)
 		e.SetTimer(env.TimerKey{Machine: env.Routing, What: timerProxied}, first.Sub(e.Now()))
-	}
-}
-
-// OnActivated is called when this node becomes a member and may reply as root. It routes the
-// requests that were queued during the join.
-func (r *Router) OnActivated(e env.Env) {
-	clear(r.joining.proxied)
-	e.StopTimer(env.TimerKey{Machine: env.Routing, What: timerProxied})
-	r.release(e)
-}
-
-// release routes the requests that were queued during the join. It filters duplicates again,
-// because copies of one request may have arrived over different paths.
-func (r *Router) release(e env.Env) {
-	held := r.joining.held
-	r.joining.holding, r.joining.held = false, nil
-	for _, h := range held {
-		r.charge(h.from, -1)
-		if !r.handleDuplicate(e, h.msg) {
-			r.decide(e, h.aged(e.Now()))
-		}
 	}
 }
 
@@ -98,33 +114,39 @@ func (h heldRequest) aged(now mono.Time) inbound {
 }
 
 // isProxied reports whether call was forwarded to a proxy and still awaits its reply.
-func (r *Router) isProxied(call uint64) bool {
-	_, ok := r.joining.proxied[call]
+func (j *joining) isProxied(call uint64) bool {
+	_, ok := j.proxied[call]
 	return ok
 }
 
 // trackProxied records that m is being forwarded to a proxy. A self-probe is not awaited: it
 // changes nothing at a root, and gets no reply if it returns to its sender.
-func (r *Router) trackProxied(e env.Env, m *wire.Routed) {
-	if m.BodyKind != wire.BodyKind_BODY_SELF_PROBE && len(r.joining.proxied) < r.cfg.Pending {
-		r.joining.proxied[m.Call] = min(r.deadline(e, m), e.Now().Add(r.cfg.Pass))
+func (j *joining) trackProxied(e env.Env, m *wire.Routed) {
+	if m.BodyKind != wire.BodyKind_BODY_SELF_PROBE && len(j.proxied) < j.cfg.Pending {
+		j.proxied[m.Call] = min(j.cfg.deadline(e, m), e.Now().Add(j.cfg.Pass))
 	}
 }
 
 // untrackProxied records that the reply m has arrived, if this node forwarded the request to a
 // proxy.
-func (r *Router) untrackProxied(e env.Env, m *wire.Routed) {
-	if r.isProxied(m.Call) {
-		delete(r.joining.proxied, m.Call)
-		r.checkDrained(e)
+func (j *joining) untrackProxied(e env.Env, m *wire.Routed) {
+	if j.isProxied(m.Call) {
+		delete(j.proxied, m.Call)
+		j.checkDrained(e)
 	}
+}
+
+// untrackAll stops waiting for the replies to proxied requests.
+func (j *joining) untrackAll(e env.Env) {
+	clear(j.proxied)
+	e.StopTimer(env.TimerKey{Machine: env.Routing, What: timerProxied})
 }
 
 // shouldHold reports whether to queue request v until this node is a member. A request that other
 // joining nodes have already forwarded (they are listed in Excluded) is not queued, because those
 // nodes wait only a limited time for the reply. It is queued anyway if Excluded is full.
-func (r *Router) shouldHold(v inbound) bool {
-	if !r.joining.holding || v.from == r.tables.Self || r.isProxied(v.msg.Call) || !r.hasQuota(v.from) {
+func (j *joining) shouldHold(v inbound) bool {
+	if !j.holding || v.from == j.tables.Self || j.isProxied(v.msg.Call) {
 		return false
 	}
 	excluded := len(v.msg.Excluded) / idspace.Size
@@ -134,29 +156,29 @@ func (r *Router) shouldHold(v inbound) bool {
 // shouldProxy reports whether this node is still joining and must forward another node's request m
 // instead of serving it. Without such forwarding, two nodes that join concurrently would wait for
 // each other.
-func (r *Router) shouldProxy(m *wire.Routed, from idspace.ID) bool {
-	return !r.Active() && from != r.tables.Self && len(r.joining.proxies) > 0 && !slices.Contains(wire.IDs(m.Excluded), r.tables.Self)
+func (j *joining) shouldProxy(m *wire.Routed, from idspace.ID) bool {
+	return !j.tables.Phase.Joined() && from != j.tables.Self && len(j.proxies) > 0 && !slices.Contains(wire.IDs(m.Excluded), j.tables.Self)
 }
 
 // viaProxy returns the outgoing request and the next hop for a request that this joining node
 // forwards. If the neighbor map has a node closer to the target, that node is the next hop. Otherwise
 // this node is the future root (soon is true), and the request goes to a proxy with this node
 // excluded from routing. If m.Excluded is full, the hop is RULE_ROOT and the caller must refuse m.
-func (r *Router) viaProxy(m *wire.Routed) (out *wire.Routed, hop surrogate.Hop, soon bool) {
-	hop = r.hops.nextHop(m, nil)
+func (j *joining) viaProxy(m *wire.Routed) (out *wire.Routed, hop surrogate.Hop, soon bool) {
+	hop = j.hops.nextHop(m, nil)
 	switch {
 	case ByWayOfMembers(m):
-		return m, r.proxy(m, nil), true
+		return m, j.proxy(m, nil), true
 	case hop.Rule != wire.Rule_RULE_ROOT:
 		return m, hop, false
 	case len(m.Excluded) == wire.MaxExclude*idspace.Size:
 		return m, hop, true
 	}
-	out = r.excludingSelf(m)
-	if wait := uint32(r.cfg.Pass / time.Millisecond); m.BodyKind != wire.BodyKind_BODY_JOIN && (m.AwaitedMs == 0 || m.AwaitedMs > wait) {
+	out = excluding(m, j.tables.Self)
+	if wait := uint32(j.cfg.Pass / time.Millisecond); m.BodyKind != wire.BodyKind_BODY_JOIN && (m.AwaitedMs == 0 || m.AwaitedMs > wait) {
 		out.AwaitedMs = wait
 	}
-	return out, r.proxy(out, nil), true
+	return out, j.proxy(out, nil), true
 }
 
 // proxyWaitExpired reports whether the joining nodes that forwarded m may have stopped waiting for
@@ -174,15 +196,15 @@ func ByWayOfMembers(m *wire.Routed) bool {
 // proxy returns the hop to a member that replies in place of this joining node. It prefers the
 // members passed to Defer, and falls back to the nodes that would be the key's root without this
 // node. If no member is usable, the hop is RULE_ROOT and the caller must refuse m.
-func (r *Router) proxy(m *wire.Routed, tried []idspace.ID) surrogate.Hop {
+func (j *joining) proxy(m *wire.Routed, tried []idspace.ID) surrogate.Hop {
 	excluded := wire.IDs(m.Excluded)
-	successors := r.tables.Heirs(wire.ID(m.Key), wire.MaxExclude+1)
-	for i, id := range append(slices.Clone(r.joining.proxies), successors...) {
-		_, measured := r.links.RTT(id)
-		seed := i == len(r.joining.proxies)-1 // the seed has responded, even if it is not a neighbor
-		if (measured || seed) && !r.links.Suspect(id) && !slices.Contains(excluded, id) && !slices.Contains(tried, id) {
+	successors := j.tables.Heirs(wire.ID(m.Key), wire.MaxExclude+1)
+	for i, id := range append(slices.Clone(j.proxies), successors...) {
+		_, measured := j.links.RTT(id)
+		seed := i == len(j.proxies)-1 // the seed has responded, even if it is not a neighbor
+		if (measured || seed) && !j.links.Suspect(id) && !slices.Contains(excluded, id) && !slices.Contains(tried, id) {
 			return surrogate.Hop{To: id}
 		}
 	}
-	return surrogate.Hop{To: r.tables.Self, Rule: wire.Rule_RULE_ROOT}
+	return surrogate.Hop{To: j.tables.Self, Rule: wire.Rule_RULE_ROOT}
 }

@@ -89,13 +89,13 @@ func (r *Router) sendBack(e env.Env, reply, request *wire.Routed) {
 		out.Key = request.Path[:idspace.Size] // the origin: the routing target if the path is broken
 	}
 	// The origin stops waiting at the request's deadline, so the reply expires then at the latest.
-	out.DeadlineMs = min(request.DeadlineMs, uint32(r.maxLife(out)/time.Millisecond))
+	out.DeadlineMs = min(request.DeadlineMs, uint32(r.cfg.maxLife(out)/time.Millisecond))
 	origin := wire.ID(out.Key)
 	if reply.Refusal != wire.Refusal_REFUSAL_NONE || !r.hops.canReplyDirectly(request) || !r.hasQuota(origin) {
 		r.onReply(e, out, r.tables.Self, request.App())
 		return
 	}
-	t := &transit{msg: out, from: r.tables.Self, owner: origin, deadline: r.deadline(e, out), path: out.Path, app: request.App()}
+	t := &transit{msg: out, from: r.tables.Self, owner: origin, deadline: r.cfg.deadline(e, out), path: out.Path, app: request.App()}
 	out.Path = nil
 	r.send(e, t, surrogate.Hop{To: origin})
 }
@@ -112,7 +112,7 @@ func (r *Router) onReply(e env.Env, m *wire.Routed, from idspace.ID, app string)
 	if refusesMessage(m) {
 		r.stopResending(m.Call, from)
 	}
-	r.untrackProxied(e, m)
+	r.joining.untrackProxied(e, m)
 	switch {
 	case len(m.Path) == 0:
 		r.paceReply(e, m, m.Refusal)
@@ -127,7 +127,7 @@ func (r *Router) onReply(e env.Env, m *wire.Routed, from idspace.ID, app string)
 	default:
 		out := m.Copy()
 		out.HopsLeft--
-		r.sendReply(e, &transit{msg: out, from: from, owner: r.ownerOf(m, from), deadline: r.deadline(e, m), app: app})
+		r.sendReply(e, &transit{msg: out, from: from, owner: r.ownerOf(m, from), deadline: r.cfg.deadline(e, m), app: app})
 	}
 }
 
@@ -196,15 +196,15 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 const maxEnvelopeTTL = 2 * time.Minute
 
 // deadline returns the local time at which this node drops m.
-func (r *Router) deadline(e env.Env, m *wire.Routed) mono.Time {
-	return e.Now().Add(min(time.Duration(m.DeadlineMs)*time.Millisecond, r.maxLife(m)))
+func (c *Config) deadline(e env.Env, m *wire.Routed) mono.Time {
+	return e.Now().Add(min(time.Duration(m.DeadlineMs)*time.Millisecond, c.maxLife(m)))
 }
 
 // maxLife returns the cap on the lifetime of m. The reply to an application message lives as long
 // as its caller waits, because it may queue on a slow link and its request cannot be repeated.
-func (r *Router) maxLife(m *wire.Routed) time.Duration {
+func (c *Config) maxLife(m *wire.Routed) time.Duration {
 	if m.Reply && m.BodyKind != wire.BodyKind_BODY_MESSAGE {
-		return r.cfg.Life
+		return c.Life
 	}
 	return maxEnvelopeTTL
 }

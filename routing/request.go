@@ -127,7 +127,7 @@ type decision struct {
 // decide chooses the next hop of a request and calls its upcall. It then completes, refuses or
 // forwards the request.
 func (r *Router) decide(e env.Env, v inbound) {
-	if !r.shouldProxy(v.msg, v.from) { // A router that a joining node does not know may well be alive.
+	if !r.joining.shouldProxy(v.msg, v.from) { // A router that a joining node does not know may well be alive.
 		v.msg = r.hops.skipStaleRouters(v.msg)
 	}
 	u := r.upcall(v.msg.BodyKind)
@@ -139,7 +139,7 @@ func (r *Router) decide(e env.Env, v inbound) {
 		r.refuse(e, v.msg, v.from, wire.Refusal_REFUSAL_NO_ROUTE)
 		return
 	}
-	if r.shouldHold(v) {
+	if r.joining.shouldHold(v) && r.hasQuota(v.from) {
 		r.joining.held = append(r.joining.held, heldRequest{v, e.Now()})
 		r.charge(v.from, 1)
 		return
@@ -159,7 +159,7 @@ func (r *Router) decide(e env.Env, v inbound) {
 		r.refuse(e, p.msg, p.from, wire.Refusal_REFUSAL_NO_ROUTE)
 	default:
 		if p.viaProxy && p.soon {
-			r.trackProxied(e, p.msg)
+			r.joining.trackProxied(e, p.msg)
 		}
 		r.forward(e, p)
 	}
@@ -168,9 +168,9 @@ func (r *Router) decide(e env.Env, v inbound) {
 // chooseHop selects the next hop of a request: a proxy while this node is joining, otherwise a
 // route hint if there is one, otherwise by surrogate distance.
 func (r *Router) chooseHop(e env.Env, u Upcall, v inbound) decision {
-	p := decision{msg: v.msg, out: v.msg, from: v.from, viaProxy: r.shouldProxy(v.msg, v.from)}
+	p := decision{msg: v.msg, out: v.msg, from: v.from, viaProxy: r.joining.shouldProxy(v.msg, v.from)}
 	if p.viaProxy {
-		p.out, p.hop, p.soon = r.viaProxy(v.msg)
+		p.out, p.hop, p.soon = r.joining.viaProxy(v.msg)
 	} else {
 		p.hop = r.hops.nextHopAround(v.msg, v.avoid)
 	}

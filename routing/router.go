@@ -53,10 +53,11 @@ const (
 
 // New returns a router over the given tables. cfg must be valid.
 func New(cfg Config, tables *surrogate.Tables, table *links.Table) *Router {
+	hops := hopSelector{tables: tables, links: table}
 	return &Router{
 		cfg: cfg, tables: tables, links: table,
-		hops:    hopSelector{tables: tables, links: table},
-		joining: joining{proxied: make(map[uint64]mono.Time)},
+		hops:    hops,
+		joining: joining{cfg: &cfg, tables: tables, links: table, hops: hops, proxied: make(map[uint64]mono.Time)},
 		pending: make(map[uint64]*transit), waiting: make(map[idspace.ID]int), pacer: newPacer(),
 		messages: make(map[sentCall]*transit),
 		outboxes: make(map[idspace.ID]*outbox),
@@ -80,7 +81,7 @@ func (r *Router) OnTimer(e env.Env, k env.TimerKey) {
 	case timerPace:
 		r.sendQueued(e)
 	case timerProxied:
-		r.checkDrained(e)
+		r.joining.checkDrained(e)
 	}
 }
 

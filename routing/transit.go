@@ -58,7 +58,7 @@ func (r *Router) forward(e env.Env, p decision) {
 	out.Path = append(append(make([]byte, 0, len(out.Path)+idspace.Size), out.Path...), r.tables.Self[:]...)
 	out.HopsLeft--
 	t := &transit{
-		msg: out, in: p.in, note: p.note, since: e.Now(), from: p.from, owner: p.from, deadline: r.deadline(e, p.out),
+		msg: out, in: p.in, note: p.note, since: e.Now(), from: p.from, owner: p.from, deadline: r.cfg.deadline(e, p.out),
 		needsUpcall: p.needsUpcall, dial: p.dial,
 	}
 	if t.in == nil {
@@ -235,7 +235,7 @@ func (r *Router) reroute(e env.Env, t *transit) {
 func (r *Router) sendRequest(e env.Env, t *transit) {
 	hop := r.hops.nextHop(t.msg, t.tried)
 	if hop.Rule == wire.Rule_RULE_ROOT && !r.Active() && slices.Contains(wire.IDs(t.msg.Excluded), r.tables.Self) {
-		hop = r.proxy(t.msg, t.tried)
+		hop = r.joining.proxy(t.msg, t.tried)
 	}
 	switch {
 	case hop.Wait:
