@@ -102,7 +102,7 @@ type rootlessUpcall interface {
 // needsNoRoot reports whether this node can answer a request although it may not reply as root. A
 // site that has lost its uplink could otherwise not use its own pointers during a hole check.
 func (r *Router) needsNoRoot(p *decision) bool {
-	u, ok := r.upcall(p.msg.BodyKind).(rootlessUpcall)
+	u, ok := r.upcalls.of(p.msg.BodyKind).(rootlessUpcall)
 	return ok && r.Active() && p.from != r.tables.Self && u.NeedsNoRoot(p.msg)
 }
 

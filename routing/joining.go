@@ -66,7 +66,7 @@ func (r *Router) OnActivated(e env.Env) {
 // because copies of one request may have arrived over different paths.
 func (r *Router) release(e env.Env) {
 	for _, h := range r.joining.stopHolding() {
-		r.charge(h.from, -1)
+		r.charges.add(h.from, -1)
 		if !r.handleDuplicate(e, h.msg) {
 			r.decide(e, h.aged(e.Now()))
 		}

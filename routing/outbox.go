@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -113,43 +114,50 @@ func (w *linkWindow) stalled(app string, now mono.Time) *transit {
 	return nil
 }
 
-// hasRoom reports whether w, a window for the peer to, allows another envelope.
-func (r *Router) hasRoom(w *linkWindow, to idspace.ID) bool {
-	return w.inFlight < w.size && (w.inFlight < w.maxSize/nonNeighborShare || r.links.Linked(to))
+// outboxSet is the part that limits the envelopes in flight on each link.
+type outboxSet struct {
+	links   *links.Table
+	charges charges
+
+	byPeer   map[idspace.ID]*outbox
+	heldBack int // number of envelopes that wait in them
 }
 
-// holdBack applies flow control to an envelope that is about to be sent. If the link's window is
-// full, it queues the envelope, or refuses a new request if the queue is too slow. It returns false
-// if the caller may send the envelope now.
-func (r *Router) holdBack(e env.Env, t *transit, hop surrogate.Hop) bool {
-	o := r.outboxes[hop.To]
+// hasRoom reports whether w, a window for the peer to, allows another envelope.
+func (s *outboxSet) hasRoom(w *linkWindow, to idspace.ID) bool {
+	return w.inFlight < w.size && (w.inFlight < w.maxSize/nonNeighborShare || s.links.Linked(to))
+}
+
+// admit applies flow control to an envelope that is about to be sent. If the link's window is full,
+// it queues the envelope, or rejects a new request if the queue is too slow.
+func (s *outboxSet) admit(t *transit, hop surrogate.Hop, now mono.Time) admission {
+	o := s.byPeer[hop.To]
 	if o == nil || !isPaced(t.msg.BodyKind) {
-		return false
+		return admitted
 	}
 	w, _ := o.windowFor(t.msg)
-	if len(w.queues) == 0 && r.hasRoom(w, hop.To) {
-		return false
+	if len(w.queues) == 0 && s.hasRoom(w, hop.To) {
+		return admitted
 	}
 	app := cmp.Or(t.app, t.msg.App())
-	if t.in != nil && !t.msg.Resent && w.stalled(app, e.Now()) != nil {
-		r.refuse(e, t.in, t.from, wire.Refusal_REFUSAL_BUSY)
-		return true
+	if t.in != nil && !t.msg.Resent && w.stalled(app, now) != nil {
+		return rejected
 	}
-	w.push(app, waiting{t, hop, e.Now()})
-	r.heldBack++
-	r.charge(t.owner, 1)
-	return true
+	w.push(app, waiting{t, hop, now})
+	s.heldBack++
+	s.charges.add(t.owner, 1)
+	return deferred
 }
 
 // countInFlight adds t to the window of its link (sign is 1), or removes it (sign is -1).
-func (r *Router) countInFlight(t *transit, sign int) {
+func (s *outboxSet) countInFlight(t *transit, sign int) {
 	if !isPaced(t.msg.BodyKind) {
 		return
 	}
-	o := r.outboxes[t.to]
+	o := s.byPeer[t.to]
 	if o == nil {
 		o = newOutbox()
-		r.outboxes[t.to] = o
+		s.byPeer[t.to] = o
 	}
 	w, cost := o.windowFor(t.msg)
 	w.inFlight += sign * cost
@@ -157,17 +165,54 @@ func (r *Router) countInFlight(t *transit, sign int) {
 
 // adaptWindow resizes the window for large envelopes, after t was acknowledged at the given time.
 // The window doubles per round trip while the link has no queue, and halves while it has one.
-func (r *Router) adaptWindow(t *transit, acked mono.Time) {
+func (s *outboxSet) adaptWindow(t *transit, acked mono.Time) {
 	if !isPaced(t.msg.BodyKind) || len(t.msg.Body) <= maxSmallBody {
 		return
 	}
-	o, delay := r.outboxes[t.to], max(acked.Sub(t.sent), 1)
+	o, delay := s.byPeer[t.to], max(acked.Sub(t.sent), 1)
 	o.minAckDelay = min(cmp.Or(o.minAckDelay, delay), delay)
 	switch w := &o.large; {
 	case delay-o.minAckDelay > maxLinkQueueDelay:
 		w.size = max(w.size-len(t.msg.Body)/2, minLargeInFlight)
 	case len(w.queues) > 0:
 		w.size = min(w.size+len(t.msg.Body), w.maxSize)
+	}
+}
+
+// repliesStalled reports whether replies of app to a peer have been waiting for longer than
+// maxQueueWait. The peer's further requests would only produce more of them. A forwarded reply may
+// belong to any application.
+func (s *outboxSet) repliesStalled(to idspace.ID, app string, now mono.Time) bool {
+	o := s.byPeer[to]
+	if o == nil {
+		return false
+	}
+	t := cmp.Or(o.large.stalled(app, now), o.large.stalled("", now))
+	return t != nil && t.msg.Reply
+}
+
+// takeQueues removes the queues for a peer. The caller must discharge each of their envelopes.
+func (s *outboxSet) takeQueues(to idspace.ID) []*appQueue {
+	o := s.byPeer[to]
+	if o == nil {
+		return nil
+	}
+	all := slices.Concat(o.small.queues, o.large.queues)
+	o.small.queues = nil
+	o.large.queues = nil
+	return all
+}
+
+// discharge stops counting an envelope that has left its queue.
+func (s *outboxSet) discharge(w waiting) {
+	s.heldBack--
+	s.charges.add(w.owner, -1)
+}
+
+// removeIfIdle deletes o, if it is still the peer's outbox and has nothing in flight.
+func (s *outboxSet) removeIfIdle(to idspace.ID, o *outbox) {
+	if s.byPeer[to] == o && o.small.inFlight == 0 && o.large.inFlight == 0 {
+		delete(s.byPeer, to)
 	}
 }
 
@@ -178,15 +223,14 @@ func (r *Router) sendHeldBack(e env.Env, to idspace.ID) {
 	if r.links.Suspect(to) {
 		r.rerouteHeldBack(e, to)
 	}
-	o := r.outboxes[to]
+	o := r.outboxes.byPeer[to]
 	if o == nil {
 		return
 	}
 	for _, w := range [...]*linkWindow{&o.small, &o.large} {
-		for len(w.queues) > 0 && r.hasRoom(w, to) {
+		for len(w.queues) > 0 && r.outboxes.hasRoom(w, to) {
 			next := w.pop()
-			r.heldBack--
-			r.charge(next.owner, -1)
+			r.outboxes.discharge(next)
 			if e.Now().Before(next.deadline) {
 				r.transmitNow(e, next.transit, next.hop)
 			} else {
@@ -194,38 +238,17 @@ func (r *Router) sendHeldBack(e env.Env, to idspace.ID) {
 			}
 		}
 	}
-	if r.outboxes[to] == o && o.small.inFlight == 0 && o.large.inFlight == 0 {
-		delete(r.outboxes, to)
-	}
+	r.outboxes.removeIfIdle(to, o)
 }
 
 // rerouteHeldBack chooses other next hops for the envelopes that wait for a peer. The peer has not
 // received them, so they are not marked as Resent.
 func (r *Router) rerouteHeldBack(e env.Env, to idspace.ID) {
-	o := r.outboxes[to]
-	if o == nil {
-		return
-	}
-	all := slices.Concat(o.small.queues, o.large.queues)
-	o.small.queues, o.large.queues = nil, nil
-	for _, q := range all {
+	for _, q := range r.outboxes.takeQueues(to) {
 		for _, w := range q.waiting {
-			r.heldBack--
-			r.charge(w.owner, -1)
+			r.outboxes.discharge(w)
 			w.tried = append(w.tried, to)
 			r.reroute(e, w.transit)
 		}
 	}
-}
-
-// repliesStalled reports whether replies of app to a peer have been waiting for longer than
-// maxQueueWait. The peer's further requests would only produce more of them. A forwarded reply may
-// belong to any application.
-func (r *Router) repliesStalled(to idspace.ID, app string, now mono.Time) bool {
-	o := r.outboxes[to]
-	if o == nil {
-		return false
-	}
-	t := cmp.Or(o.large.stalled(app, now), o.large.stalled("", now))
-	return t != nil && t.msg.Reply
 }

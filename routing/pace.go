@@ -24,6 +24,8 @@ import (
 // Invariants: order contains every call in inFlight, in send order; calls older than inFlightTTL
 // are removed before inFlight is counted.
 type pacer struct {
+	links *links.Table
+
 	window   window.Window
 	lastBusy mono.Time // time of the last busy signal; 0 if never
 	lastUsed mono.Time // last time at least half the window was in use; 0 if never
@@ -37,11 +39,6 @@ type pacer struct {
 type pacedCall struct {
 	sent mono.Time
 	app  string // empty for a lookup
-}
-
-// appNamer is an Upcall that knows the application of the requests that it originates.
-type appNamer interface {
-	AppOf(call uint64) string
 }
 
 const (
@@ -66,8 +63,11 @@ const (
 	queueInterval = 50 * time.Millisecond
 )
 
-func newPacer() pacer {
-	return pacer{window: window.New(initialWindow, maxWindow), inFlight: make(map[uint64]pacedCall), perApp: make(map[string]int)}
+func newPacer(table *links.Table) pacer {
+	return pacer{
+		links: table, window: window.New(initialWindow, maxWindow),
+		inFlight: make(map[uint64]pacedCall), perApp: make(map[string]int),
+	}
 }
 
 // isPaced reports whether requests of kind k come from applications and are subject to the pacer.
@@ -169,17 +169,60 @@ func (p *pacer) shrink(now mono.Time) {
 	p.lastBusy = now
 }
 
-// paceReply updates the congestion window when a request that originated here is answered or
+// onAnswer updates the congestion window when a request that originated here is answered or
 // refused.
-func (r *Router) paceReply(e env.Env, m *wire.Routed, why wire.Refusal) {
+func (p *pacer) onAnswer(e env.Env, m *wire.Routed, why wire.Refusal) {
 	if !isPaced(m.BodyKind) {
 		return
 	}
 	if why == wire.Refusal_REFUSAL_BUSY && !m.HandlersBusy() {
-		r.pacer.onBusy(m.Call, e.Now())
+		p.onBusy(m.Call, e.Now())
 	} else {
-		r.pacer.onReply(m.Call, e.Now())
+		p.onReply(m.Call, e.Now())
 	}
+}
+
+func (p *pacer) armQueue(e env.Env) {
+	e.SetTimer(env.TimerKey{Machine: env.Routing, What: timerPace}, queueInterval)
+}
+
+// isOpen reports whether a new request can be sent immediately. It first shrinks the window if the
+// uplink is congested.
+func (p *pacer) isOpen(now mono.Time) bool {
+	if p.links.UplinkDelay(now) > maxUplinkDelay {
+		p.onUplinkBusy(now)
+	}
+	return len(p.queue) == 0 && p.hasRoom(now)
+}
+
+// mustAdmit reports whether m is subject to the window, and is not merely being rerouted.
+func (p *pacer) mustAdmit(m *wire.Routed) bool {
+	_, isInFlight := p.inFlight[m.Call]
+	return isPaced(m.BodyKind) && !isInFlight
+}
+
+// admit applies the window to a request of app. If the window is full, it queues the request, or
+// rejects it if the queue is too long or too slow.
+func (p *pacer) admit(e env.Env, t *transit, app string) admission {
+	isOpen := p.isOpen(e.Now())
+	switch {
+	case isOpen || p.belowShare(app):
+		p.onSent(t.msg.Call, app, e.Now())
+		return admitted
+	case p.staysInSite(t): // It does not wait behind those that cross the site's uplink.
+		return admitted
+	case len(p.queue) >= maxQueue || (len(p.queue) > 0 && e.Now().Sub(p.queue[0].since) > maxQueueWait):
+		return rejected
+	}
+	p.queue = append(p.queue, t)
+	p.armQueue(e)
+	return deferred
+}
+
+// staysInSite reports whether t is a query within this node's site, in an overlay of several sites.
+func (p *pacer) staysInSite(t *transit) bool {
+	l := p.links.Link(t.via)
+	return t.msg.BodyKind == wire.BodyKind_BODY_LOCATE && l != nil && l.InSite() && !p.links.AllWithin(links.SiteRTT)
 }
 
 // paceAck reports to the pacer that the next hop accepted t. During slow start, the window grows on
@@ -193,34 +236,20 @@ func (r *Router) paceAck(e env.Env, t *transit) {
 
 // HasRoom reports whether another application request can be sent immediately.
 func (r *Router) HasRoom(e env.Env) bool {
-	if r.links.UplinkDelay(e.Now()) > maxUplinkDelay {
-		r.pacer.onUplinkBusy(e.Now())
-	}
-	return len(r.pacer.queue) == 0 && r.pacer.hasRoom(e.Now())
+	return r.pacer.isOpen(e.Now())
 }
 
-// queueOrRefuse applies the congestion window to a request that originates here. If the window is
-// full, it queues the request, or refuses it if the queue is too long or too slow. It returns false
+// queueOrRefuse applies the congestion window to a request that originates here. It returns false
 // if the caller may send the request now.
 func (r *Router) queueOrRefuse(e env.Env, t *transit) bool {
-	p := &r.pacer
-	_, admitted := p.inFlight[t.msg.Call] // already admitted, and now being rerouted
-	if t.from != r.tables.Self || !isPaced(t.msg.BodyKind) || admitted {
+	if t.from != r.tables.Self || !r.pacer.mustAdmit(t.msg) {
 		return false
 	}
-	switch app := r.appOf(t.msg); {
-	case r.HasRoom(e) || p.belowShare(app):
-		p.onSent(t.msg.Call, app, e.Now())
-		return false
-	case t.msg.BodyKind == wire.BodyKind_BODY_LOCATE && r.InSite(t.via) && !r.links.AllWithin(links.SiteRTT):
-		return false // A query within the site does not wait behind those that cross its uplink.
-	case len(p.queue) >= maxQueue || (len(p.queue) > 0 && e.Now().Sub(p.queue[0].since) > maxQueueWait):
-		r.refuseQueued(e, t)
-	default:
-		p.queue = append(p.queue, t)
-		r.armQueue(e)
+	a := r.pacer.admit(e, t, r.upcalls.appOf(t.msg))
+	if a == rejected {
+		r.upcalls.refuseUnsent(e, t.in)
 	}
-	return true
+	return a != admitted
 }
 
 // Unqueue drops a request of this node that still waits for the congestion window, and reports
@@ -231,24 +260,6 @@ func (r *Router) Unqueue(call uint64) bool {
 	return len(r.pacer.queue) < queued
 }
 
-// appOf returns the application of a request that originates here, or "" if it has none.
-func (r *Router) appOf(m *wire.Routed) string {
-	if u, ok := r.upcall(m.BodyKind).(appNamer); ok {
-		return u.AppOf(m.Call)
-	}
-	return ""
-}
-
-// refuseQueued tells the state machine that originated request t that it was refused as busy and
-// never sent.
-func (r *Router) refuseQueued(e env.Env, t *transit) {
-	r.upcalls[t.in.BodyKind].OnLost(e, t.in, wire.Refusal_REFUSAL_BUSY)
-}
-
-func (r *Router) armQueue(e env.Env) {
-	e.SetTimer(env.TimerKey{Machine: env.Routing, What: timerPace}, queueInterval)
-}
-
 // sendQueued sends as many queued requests as the window allows.
 func (r *Router) sendQueued(e env.Env) {
 	p := &r.pacer
@@ -256,10 +267,10 @@ func (r *Router) sendQueued(e env.Env) {
 		t := p.queue[0]
 		p.queue = p.queue[1:]
 		if !e.Now().Before(t.deadline) {
-			r.refuseQueued(e, t)
+			r.upcalls.refuseUnsent(e, t.in)
 			continue
 		}
-		p.onSent(t.msg.Call, r.appOf(t.msg), e.Now())
+		p.onSent(t.msg.Call, r.upcalls.appOf(t.msg), e.Now())
 		if t.via.IsZero() {
 			r.reroute(e, t)
 		} else {
@@ -267,6 +278,6 @@ func (r *Router) sendQueued(e env.Env) {
 		}
 	}
 	if len(p.queue) > 0 {
-		r.armQueue(e)
+		r.pacer.armQueue(e)
 	}
 }

@@ -12,7 +12,7 @@ import (
 // The window doubles with each round trip until the first busy signal. Busy signals in quick
 // succession shrink it only once. After that it grows by one for each window's worth of replies.
 func TestPacerGrowsAndShrinksWindow(t *testing.T) {
-	p, now := newPacer(), mono.Time(time.Hour)
+	p, now := newPacer(nil), mono.Time(time.Hour)
 	begin := func(n int) {
 		for range n {
 			if !p.hasRoom(now) {
@@ -53,7 +53,7 @@ func TestPacerGrowsAndShrinksWindow(t *testing.T) {
 // Unanswered requests eventually stop counting as in flight, and slow start resumes some time after
 // the last busy signal.
 func TestPacerExpiresOldState(t *testing.T) {
-	p, now := newPacer(), mono.Time(time.Hour)
+	p, now := newPacer(nil), mono.Time(time.Hour)
 	for call := range uint64(initialWindow) {
 		p.onSent(call, "", now)
 	}
@@ -70,7 +70,7 @@ func TestPacerExpiresOldState(t *testing.T) {
 
 // Busy refusals shrink the window once per round trip, however short the round trip is.
 func TestPacerShrinksOncePerRoundTrip(t *testing.T) {
-	p, now := newPacer(), mono.Time(time.Hour)
+	p, now := newPacer(nil), mono.Time(time.Hour)
 	p.window = window.New(100, maxWindow)
 	for round, want := range []float64{70, 49} {
 		now = now.Add(time.Millisecond)
@@ -90,7 +90,7 @@ func TestPacerShrinksOncePerRoundTrip(t *testing.T) {
 
 func TestPacerInvariants(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		p, now, calls := newPacer(), mono.Time(time.Hour), uint64(0)
+		p, now, calls := newPacer(nil), mono.Time(time.Hour), uint64(0)
 		t.Repeat(map[string]func(*rapid.T){
 			"begin": func(*rapid.T) {
 				if p.hasRoom(now) {
@@ -122,7 +122,7 @@ func TestPacerInvariants(t *testing.T) {
 
 // An application that fills the window does not keep another from using its half.
 func TestPacerSharesWindowAmongApplications(t *testing.T) {
-	p, now, call := newPacer(), mono.Time(time.Hour), uint64(0)
+	p, now, call := newPacer(nil), mono.Time(time.Hour), uint64(0)
 	for ; p.hasRoom(now) || p.belowShare("slow"); call++ {
 		p.onSent(call, "slow", now)
 	}

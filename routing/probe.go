@@ -35,7 +35,7 @@ func (r *Router) needsLivenessProbe(e env.Env, t *transit, to idspace.ID) bool {
 // probeBeforeSend starts a liveness probe of the next hop, and holds t until the result arrives.
 func (r *Router) probeBeforeSend(e env.Env, t *transit, hop surrogate.Hop) {
 	r.awaitingProbe = append(r.awaitingProbe, probeWait{t, hop})
-	r.charge(t.owner, 1)
+	r.charges.add(t.owner, 1)
 	e.Post(&env.Probe{Peer: hop.To, Use: wire.Use_USE_NONE, For: env.Routing})
 }
 
@@ -50,7 +50,7 @@ func (r *Router) OnVerdict(e env.Env, v *env.Verdict) {
 			r.awaitingProbe = append(r.awaitingProbe, k)
 			continue
 		}
-		r.charge(k.owner, -1)
+		r.charges.add(k.owner, -1)
 		if v.Alive {
 			r.transmit(e, k.transit, k.hop)
 		} else {

@@ -10,17 +10,20 @@ import (
 // request counts against the neighbor that sent it. A reply counts against the neighbor that will
 // receive it.
 
+// charges is the number of waiting envelopes that count against each node. It has no zero entries.
+type charges map[idspace.ID]int
+
 // hasQuota reports whether the quota of the neighbor owner allows one more waiting envelope.
 func (r *Router) hasQuota(owner idspace.ID) bool {
 	free := r.cfg.Pending - r.Pending()
-	return free > 0 && (owner == r.tables.Self || r.waiting[owner] < free)
+	return free > 0 && (owner == r.tables.Self || r.charges[owner] < free)
 }
 
-// charge adds delta to the number of waiting envelopes that count against owner's quota.
-func (r *Router) charge(owner idspace.ID, delta int) {
-	r.waiting[owner] += delta
-	if r.waiting[owner] == 0 {
-		delete(r.waiting, owner)
+// add adds delta to the number of waiting envelopes that count against owner's quota.
+func (c charges) add(owner idspace.ID, delta int) {
+	c[owner] += delta
+	if c[owner] == 0 {
+		delete(c, owner)
 	}
 }
 
@@ -34,3 +37,12 @@ func (r *Router) ownerOf(reply *wire.Routed, from idspace.ID) idspace.ID {
 	}
 	return next
 }
+
+// An admission is the decision of flow control about an envelope.
+type admission uint8
+
+const (
+	admitted admission = iota // the caller sends it now
+	deferred                  // it has been queued
+	rejected                  // the caller refuses it as busy
+)

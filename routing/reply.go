@@ -115,9 +115,9 @@ func (r *Router) onReply(e env.Env, m *wire.Routed, from idspace.ID, app string)
 	r.joining.untrackProxied(e, m)
 	switch {
 	case len(m.Path) == 0:
-		r.paceReply(e, m, m.Refusal)
+		r.pacer.onAnswer(e, m, m.Refusal)
 		defer r.sendQueued(e)
-		if u := r.upcall(m.BodyKind); u != nil {
+		if u := r.upcalls.of(m.BodyKind); u != nil {
 			u.OnReply(e, m)
 		}
 	case m.HopsLeft == 0:

@@ -130,7 +130,7 @@ func (r *Router) decide(e env.Env, v inbound) {
 	if !r.joining.shouldProxy(v.msg, v.from) { // A router that a joining node does not know may well be alive.
 		v.msg = r.hops.skipStaleRouters(v.msg)
 	}
-	u := r.upcall(v.msg.BodyKind)
+	u := r.upcalls.of(v.msg.BodyKind)
 	if u == nil {
 		r.refuse(e, v.msg, v.from, wire.Refusal_REFUSAL_NO_HANDLER)
 		return
@@ -141,7 +141,7 @@ func (r *Router) decide(e env.Env, v inbound) {
 	}
 	if r.joining.shouldHold(v) && r.hasQuota(v.from) {
 		r.joining.held = append(r.joining.held, heldRequest{v, e.Now()})
-		r.charge(v.from, 1)
+		r.charges.add(v.from, 1)
 		return
 	}
 	p := r.chooseHop(e, u, v)
@@ -214,18 +214,11 @@ func (r *Router) recordConsumed(e env.Env, p *decision) {
 	})
 }
 
-func (r *Router) upcall(k wire.BodyKind) Upcall {
-	if k <= 0 || int(k) >= len(r.upcalls) {
-		return nil
-	}
-	return r.upcalls[k]
-}
-
 // refuse notifies the origin that request m cannot be served or forwarded.
 func (r *Router) refuse(e env.Env, m *wire.Routed, from idspace.ID, why wire.Refusal) {
 	if from == r.tables.Self {
-		r.paceReply(e, m, why)
-		if u := r.upcall(m.BodyKind); u != nil {
+		r.pacer.onAnswer(e, m, why)
+		if u := r.upcalls.of(m.BodyKind); u != nil {
 			u.OnLost(e, m, why)
 		}
 		return

@@ -18,23 +18,22 @@ type Router struct {
 	tables  *surrogate.Tables
 	links   *links.Table
 	hops    hopSelector
-	upcalls [wire.BodyKind_BODY_SELF_PROBE + 1]Upcall
+	upcalls upcallTable
 	guard   Guard // if nil, this node replies as root without a hole check
 
 	unsure  bool // the tables may be stale, so do not reply as root; see Doubt
 	joining joining
 
 	lastTx        uint64
-	pending       map[uint64]*transit    // envelopes awaiting an acknowledgement, by transmission number
-	messages      map[sentCall]*transit  // the application messages among them
-	parked        []*transit             // envelopes without a usable next hop, oldest first
-	awaitingProbe []probeWait            // envelopes awaiting a liveness probe of their next hop
-	waiting       map[idspace.ID]int     // number of waiting envelopes charged to each neighbor; see hasQuota
-	unparkAt      mono.Time              // when the envelopes in parked are next retried; 0 if not scheduled
-	outboxes      map[idspace.ID]*outbox // flow control state by next hop
-	heldBack      int                    // number of envelopes waiting in outboxes
-	pacer         pacer                  // limits the requests that originate here
-	budget        retryBudget            // limits retransmissions
+	pending       map[uint64]*transit   // envelopes awaiting an acknowledgement, by transmission number
+	messages      map[sentCall]*transit // the application messages among them
+	parked        []*transit            // envelopes without a usable next hop, oldest first
+	awaitingProbe []probeWait           // envelopes awaiting a liveness probe of their next hop
+	charges       charges               // see hasQuota
+	unparkAt      mono.Time             // when the envelopes in parked are next retried; 0 if not scheduled
+	outboxes      *outboxSet            // limits the envelopes on each link
+	pacer         pacer                 // limits the requests that originate here
+	budget        retryBudget           // limits retransmissions
 
 	calls      *callCache                 // calls served here, with their replies
 	arrived    *recentCache[struct{}]     // requests received from other nodes, by dedupKey
@@ -54,13 +53,15 @@ const (
 // New returns a router over the given tables. cfg must be valid.
 func New(cfg Config, tables *surrogate.Tables, table *links.Table) *Router {
 	hops := hopSelector{tables: tables, links: table}
+	charged := charges{}
+	outboxes := &outboxSet{links: table, charges: charged, byPeer: make(map[idspace.ID]*outbox)}
 	return &Router{
 		cfg: cfg, tables: tables, links: table,
 		hops:    hops,
 		joining: joining{cfg: &cfg, tables: tables, links: table, hops: hops, proxied: make(map[uint64]mono.Time)},
-		pending: make(map[uint64]*transit), waiting: make(map[idspace.ID]int), pacer: newPacer(),
+		pending: make(map[uint64]*transit), charges: charged, pacer: newPacer(table),
 		messages: make(map[sentCall]*transit),
-		outboxes: make(map[idspace.ID]*outbox),
+		outboxes: outboxes,
 		calls:    newCallCache(cfg.Calls), arrived: newRecentCache[struct{}](cfg.Calls), resent: newRecentCache[struct{}](cfg.Calls),
 		timedOut: newRecentCache[transmission](cfg.Pending),
 	}
@@ -105,7 +106,7 @@ func (r *Router) Active() bool { return r.tables.Phase.Joined() }
 // Pending returns the number of envelopes that the router holds: unacknowledged, parked, awaiting a
 // probe, held during a join, or queued by the pacer or by flow control.
 func (r *Router) Pending() int {
-	return len(r.pending) + len(r.parked) + len(r.awaitingProbe) + len(r.joining.held) + len(r.pacer.queue) + r.heldBack
+	return len(r.pending) + len(r.parked) + len(r.awaitingProbe) + len(r.joining.held) + len(r.pacer.queue) + r.outboxes.heldBack
 }
 
 // Stretched returns the timeout d, lengthened while this node itself is slow, so that local delays

@@ -91,8 +91,12 @@ func (r *Router) send(e env.Env, t *transit, hop surrogate.Hop) {
 
 // transmit sends an envelope as soon as flow control allows.
 func (r *Router) transmit(e env.Env, t *transit, hop surrogate.Hop) {
-	if !r.holdBack(e, t, hop) {
+	a := r.outboxes.admit(t, hop, e.Now())
+	switch a {
+	case admitted:
 		r.transmitNow(e, t, hop)
+	case rejected:
+		r.refuse(e, t.in, t.from, wire.Refusal_REFUSAL_BUSY)
 	}
 }
 
@@ -122,8 +126,8 @@ func (r *Router) transmitNow(e env.Env, t *transit, hop surrogate.Hop) {
 	if out.BodyKind == wire.BodyKind_BODY_MESSAGE && !out.Reply {
 		r.messages[sentCall{out.Call, t.to}] = t
 	}
-	r.charge(t.owner, 1)
-	r.countInFlight(t, 1)
+	r.charges.add(t.owner, 1)
+	r.outboxes.countInFlight(t, 1)
 	if t.misses == 0 {
 		r.budget.earn()
 	}
@@ -172,7 +176,7 @@ func (r *Router) OnAck(e env.Env, from idspace.ID, a *wire.Ack) {
 	defer r.sendHeldBack(e, from)
 	for _, tx := range a.Earlier {
 		if t := r.pending[tx]; t != nil && t.to == from {
-			r.adaptWindow(t, e.Now())
+			r.outboxes.adaptWindow(t, e.Now())
 			r.clearPending(e, tx)
 			r.paceAck(e, t)
 		} else if late := r.timedOut.find(tx); late != nil && late.to == from {
@@ -182,7 +186,7 @@ func (r *Router) OnAck(e env.Env, from idspace.ID, a *wire.Ack) {
 	arrived := e.Now().Add(-min(time.Duration(a.WaitedUs)*time.Microsecond, wire.MaxAckWait))
 	if t := r.pending[a.Tx]; t != nil && t.to == from {
 		e.Post(&env.Heard{Peer: from, RTT: max(arrived.Sub(t.sent), 0)})
-		r.adaptWindow(t, arrived)
+		r.outboxes.adaptWindow(t, arrived)
 		r.clearPending(e, a.Tx)
 		if a.Busy && t.in != nil { // only requests can be rejected as busy
 			r.onBusyAck(e, t)
@@ -204,8 +208,8 @@ func (r *Router) clearPending(e env.Env, tx uint64) {
 	if sent := (sentCall{t.msg.Call, t.to}); r.messages[sent] == t {
 		delete(r.messages, sent)
 	}
-	r.charge(t.owner, -1)
-	r.countInFlight(t, -1)
+	r.charges.add(t.owner, -1)
+	r.outboxes.countInFlight(t, -1)
 	t.crossedLeave = false
 	delete(r.pending, tx)
 	e.StopTimer(hopTimer(tx))
@@ -287,7 +291,7 @@ func appendNote(notes []*wire.HopNote, line *wire.HopNote) []*wire.HopNote {
 func (r *Router) park(e env.Env, t *transit) {
 	t.tried = nil
 	r.parked = append(r.parked, t)
-	r.charge(t.owner, 1)
+	r.charges.add(t.owner, 1)
 	r.unparkIn(e, r.cfg.Park)
 }
 
@@ -306,7 +310,7 @@ func (r *Router) unpark(e env.Env) {
 	parked := r.parked
 	r.parked, r.unparkAt = nil, 0
 	for _, t := range parked {
-		r.charge(t.owner, -1)
+		r.charges.add(t.owner, -1)
 		r.reroute(e, t)
 	}
 }

@@ -37,3 +37,32 @@ type Upcall interface {
 	// OnLost reports that a call that originated at this node could not be forwarded.
 	OnLost(e env.Env, r *wire.Routed, why wire.Refusal)
 }
+
+// appNamer is an Upcall that knows the application of the requests that it originates.
+type appNamer interface {
+	AppOf(call uint64) string
+}
+
+// upcallTable holds the Upcall for each kind of body.
+type upcallTable [wire.BodyKind_BODY_SELF_PROBE + 1]Upcall
+
+// of returns the Upcall for k, which may come from a peer, or nil.
+func (t *upcallTable) of(k wire.BodyKind) Upcall {
+	if k <= 0 || int(k) >= len(t) {
+		return nil
+	}
+	return t[k]
+}
+
+// appOf returns the application of a request that originates here, or "" if it has none.
+func (t *upcallTable) appOf(m *wire.Routed) string {
+	if u, ok := t.of(m.BodyKind).(appNamer); ok {
+		return u.AppOf(m.Call)
+	}
+	return ""
+}
+
+// refuseUnsent tells the state machine that originated m that it was refused as busy and never sent.
+func (t *upcallTable) refuseUnsent(e env.Env, m *wire.Routed) {
+	t[m.BodyKind].OnLost(e, m, wire.Refusal_REFUSAL_BUSY)
+}
