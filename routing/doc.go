@@ -3,8 +3,8 @@
 // the root of a key, and its reply travels back along the same path (docs/protocol.md §6).
 //
 // Begin with request.go. A request enters the Router through OnRouted, or through Route if it
-// originates at this node. decide chooses the next hop (surrogate/surrogate.go) and calls the
-// Upcall registered for the request's body kind. Unless the Upcall consumes the request, send
+// originates at this node. decide chooses the next hop (hops.go, surrogate/surrogate.go) and calls
+// the Upcall registered for the request's body kind. Unless the Upcall consumes the request, send
 // (transit.go) passes it to the next hop. Answer (reply.go) sends the reply.
 //
 // The paper's router also holds the object pointers. Here they are in
@@ -16,10 +16,11 @@
 //
 // The rest of the package adds to the paper's router:
 //   - Each hop acknowledges an envelope to the previous hop. If the acknowledgement times out, the
-//     sender immediately tries a different node and notifies the failure detector (retry.go,
-//     docs/adr/0003-per-hop-acknowledgement.md).
+//     sender immediately tries a different node and notifies the failure detector (unacked.go,
+//     retry.go, docs/adr/0003-per-hop-acknowledgement.md).
 //   - If all possible next hops are suspected, the envelope is parked until the failure detector
-//     has decided about them. This node does not reply as root in place of a suspected node.
+//     has decided about them (parked.go). This node does not reply as root in place of a
+//     suspected node.
 //   - Before this node replies as root for a route that skipped an empty slot, the Guard checks
 //     that the slot really has no live node (guard.go).
 //   - A Leader is an Upcall that provides route hints from stored pointers (hint.go).

@@ -110,7 +110,7 @@ func (r *Router) onReply(e env.Env, m *wire.Routed, from idspace.ID, app string)
 		m.Resent = true
 	}
 	if refusesMessage(m) {
-		r.stopResending(m.Call, from)
+		r.unacked.stopResending(m.Call, from)
 	}
 	r.joining.untrackProxied(e, m)
 	switch {
@@ -134,20 +134,6 @@ func (r *Router) onReply(e env.Env, m *wire.Routed, from idspace.ID, app string)
 // refusesMessage reports whether the reply m may make its origin try another server.
 func refusesMessage(m *wire.Routed) bool {
 	return m.BodyKind == wire.BodyKind_BODY_MESSAGE && m.Refusal != wire.Refusal_REFUSAL_NONE
-}
-
-// stopResending keeps a request that the next hop has answered from being sent again, should the
-// acknowledgement be lost.
-func (r *Router) stopResending(call uint64, hop idspace.ID) {
-	if t := r.messages[sentCall{call, hop}]; t != nil {
-		t.accepted = new(true)
-	}
-}
-
-// A sentCall is a call, and the next hop to which it was sent.
-type sentCall struct {
-	call uint64
-	to   idspace.ID
 }
 
 // sendReply forwards a reply back along its path, skipping nodes that are suspected of failure or
@@ -180,7 +166,7 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 	hop := r.hops.step(origin, surrogate.Skip{Tried: t.tried})
 	switch {
 	case hop.Wait || (hop.Rule == wire.Rule_RULE_ROOT && t.skipped != nil):
-		r.park(e, t) // The skipped node may just be slow, and the request cannot be repeated.
+		r.parked.add(e, t) // The skipped node may just be slow, and the request cannot be repeated.
 	case hop.Rule == wire.Rule_RULE_ROOT:
 		drop(e, "no way back", t.from)
 	default:

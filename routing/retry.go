@@ -1,7 +1,6 @@
 package routing
 
 import (
-	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -21,7 +20,7 @@ func (r *Router) onTimeout(e env.Env, tx uint64, t *transit) {
 		e.SetTimer(hopTimer(tx), t.backOff(r.links.Timeout(t.to)))
 		return
 	}
-	r.clearPending(e, tx)
+	r.unacked.remove(e, tx)
 	defer r.sendHeldBack(e, t.to)
 	if t.accepted == nil {
 		t.accepted = new(bool)
@@ -49,8 +48,8 @@ func (r *Router) resend(e env.Env, t *transit) {
 // removed neighbor are rerouted immediately. Envelopes that had no usable next hop are retried
 // after Config.Settle.
 func (r *Router) OnChanged(e env.Env, c *env.Changed) {
-	if len(r.parked) > 0 {
-		r.unparkIn(e, r.cfg.Settle)
+	if len(r.parked.envelopes) > 0 {
+		r.parked.retryIn(e, r.cfg.Settle)
 	}
 	for _, gone := range c.Removed {
 		r.resendPendingTo(e, gone)
@@ -61,9 +60,9 @@ func (r *Router) OnChanged(e env.Env, c *env.Changed) {
 func (r *Router) resendPendingTo(e env.Env, removed idspace.ID) {
 	r.rerouteHeldBack(e, removed)
 	defer r.sendHeldBack(e, removed)
-	for _, tx := range r.pendingTo(removed) {
-		if t := r.pending[tx]; !t.crossedLeave {
-			r.clearPending(e, tx)
+	for _, tx := range r.unacked.sentTo(removed) {
+		if t := r.unacked.byTx[tx]; !t.crossedLeave {
+			r.unacked.remove(e, tx)
 			r.resend(e, t)
 		}
 	}
@@ -76,21 +75,10 @@ func (r *Router) OnDown(d *env.Down) {
 	if d.Why != env.Left {
 		return
 	}
-	for _, tx := range r.pendingTo(d.Peer) {
-		t := r.pending[tx]
+	for _, tx := range r.unacked.sentTo(d.Peer) {
+		t := r.unacked.byTx[tx]
 		t.crossedLeave = t.msg.BodyKind == wire.BodyKind_BODY_MESSAGE && !t.msg.Reply && wire.ID(t.msg.Key) == d.Peer
 	}
-}
-
-// pendingTo returns the sorted numbers of the transmissions that neighbor id has not acknowledged.
-func (r *Router) pendingTo(id idspace.ID) (all []uint64) {
-	for tx, t := range r.pending { // unordered: sorted below
-		if t.to == id {
-			all = append(all, tx)
-		}
-	}
-	slices.Sort(all)
-	return all
 }
 
 // OnUnreachable reroutes the application messages that were never transmitted because the peer
@@ -101,9 +89,9 @@ func (r *Router) OnUnreachable(e env.Env, u *env.Unreachable) {
 	}
 	r.rerouteHeldBack(e, u.Peer)
 	defer r.sendHeldBack(e, u.Peer)
-	for _, tx := range r.pendingTo(u.Peer) {
-		if t := r.pending[tx]; t.msg.BodyKind == wire.BodyKind_BODY_MESSAGE && !t.sent.Before(u.Since) {
-			r.clearPending(e, tx)
+	for _, tx := range r.unacked.sentTo(u.Peer) {
+		if t := r.unacked.byTx[tx]; t.msg.BodyKind == wire.BodyKind_BODY_MESSAGE && !t.sent.Before(u.Since) {
+			r.unacked.remove(e, tx)
 			t.tried = append(t.tried, t.to)
 			t.msg = t.msg.Copy()
 			r.reroute(e, t)

@@ -11,29 +11,25 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// Router is the state machine that forwards requests and replies. It is not safe for concurrent
-// use.
+// Router is the state machine that forwards requests and replies. Its parts hold the envelopes and
+// make decisions, which it carries out. No part refers to it. It is not safe for concurrent use.
 type Router struct {
 	cfg     Config
 	tables  *surrogate.Tables
 	links   *links.Table
-	hops    hopSelector
 	upcalls upcallTable
 	guard   Guard // if nil, this node replies as root without a hole check
+	unsure  bool  // the tables may be stale, so do not reply as root; see Doubt
 
-	unsure  bool // the tables may be stale, so do not reply as root; see Doubt
-	joining joining
-
-	lastTx        uint64
-	pending       map[uint64]*transit   // envelopes awaiting an acknowledgement, by transmission number
-	messages      map[sentCall]*transit // the application messages among them
-	parked        []*transit            // envelopes without a usable next hop, oldest first
-	awaitingProbe []probeWait           // envelopes awaiting a liveness probe of their next hop
-	charges       charges               // see hasQuota
-	unparkAt      mono.Time             // when the envelopes in parked are next retried; 0 if not scheduled
-	outboxes      *outboxSet            // limits the envelopes on each link
-	pacer         pacer                 // limits the requests that originate here
-	budget        retryBudget           // limits retransmissions
+	hops          hopSelector
+	joining       joining
+	pacer         pacer       // limits the requests that originate here
+	outboxes      *outboxSet  // limits the envelopes on each link
+	budget        retryBudget // limits retransmissions
+	charges       charges     // shared with the parts; see hasQuota
+	unacked       unackedSet
+	parked        parkedSet
+	awaitingProbe []probeWait // envelopes awaiting a liveness probe of their next hop
 
 	calls      *callCache                 // calls served here, with their replies
 	arrived    *recentCache[struct{}]     // requests received from other nodes, by dedupKey
@@ -57,12 +53,18 @@ func New(cfg Config, tables *surrogate.Tables, table *links.Table) *Router {
 	outboxes := &outboxSet{links: table, charges: charged, byPeer: make(map[idspace.ID]*outbox)}
 	return &Router{
 		cfg: cfg, tables: tables, links: table,
-		hops:    hops,
-		joining: joining{cfg: &cfg, tables: tables, links: table, hops: hops, proxied: make(map[uint64]mono.Time)},
-		pending: make(map[uint64]*transit), charges: charged, pacer: newPacer(table),
-		messages: make(map[sentCall]*transit),
+
+		hops:     hops,
+		joining:  joining{cfg: &cfg, tables: tables, links: table, hops: hops, proxied: make(map[uint64]mono.Time)},
+		pacer:    newPacer(table),
 		outboxes: outboxes,
-		calls:    newCallCache(cfg.Calls), arrived: newRecentCache[struct{}](cfg.Calls), resent: newRecentCache[struct{}](cfg.Calls),
+		charges:  charged,
+		unacked:  unackedSet{charges: charged, outboxes: outboxes, byTx: map[uint64]*transit{}, messages: map[sentCall]*transit{}},
+		parked:   parkedSet{interval: cfg.Park, charges: charged},
+
+		calls:    newCallCache(cfg.Calls),
+		arrived:  newRecentCache[struct{}](cfg.Calls),
+		resent:   newRecentCache[struct{}](cfg.Calls),
 		timedOut: newRecentCache[transmission](cfg.Pending),
 	}
 }
@@ -74,7 +76,7 @@ func (r *Router) Serve(k wire.BodyKind, u Upcall) { r.upcalls[k] = u }
 func (r *Router) OnTimer(e env.Env, k env.TimerKey) {
 	switch k.What {
 	case timerHop:
-		if t := r.pending[k.N]; t != nil {
+		if t := r.unacked.byTx[k.N]; t != nil {
 			r.onTimeout(e, k.N, t)
 		}
 	case timerPark:
@@ -106,7 +108,8 @@ func (r *Router) Active() bool { return r.tables.Phase.Joined() }
 // Pending returns the number of envelopes that the router holds: unacknowledged, parked, awaiting a
 // probe, held during a join, or queued by the pacer or by flow control.
 func (r *Router) Pending() int {
-	return len(r.pending) + len(r.parked) + len(r.awaitingProbe) + len(r.joining.held) + len(r.pacer.queue) + r.outboxes.heldBack
+	awaitingHop := len(r.unacked.byTx) + len(r.parked.envelopes) + len(r.awaitingProbe)
+	return awaitingHop + len(r.joining.held) + len(r.pacer.queue) + r.outboxes.heldBack
 }
 
 // Stretched returns the timeout d, lengthened while this node itself is slow, so that local delays

@@ -31,7 +31,7 @@ type transit struct {
 
 	to     idspace.ID // the hop whose acknowledgement is awaited
 	sent   mono.Time
-	tried  []idspace.ID // next hops that have failed; reset by Router.park
+	tried  []idspace.ID // next hops that have failed; reset by parkedSet.add
 	misses int          // total number of acknowledgement timeouts
 	// accepted becomes true when a hop accepts the envelope after its timeout; it is nil until the
 	// first timeout. Router.timedOut points to this flag and not to the transit, so that it keeps no
@@ -74,7 +74,7 @@ func (r *Router) forward(e env.Env, p decision) {
 		return
 	}
 	if p.hop.Wait {
-		r.park(e, t)
+		r.parked.add(e, t)
 	} else {
 		r.send(e, t, p.hop)
 	}
@@ -119,15 +119,7 @@ func (r *Router) transmitNow(e env.Env, t *transit, hop surrogate.Hop) {
 		r.emitForwarded(e, out, hop)
 		return
 	}
-	r.lastTx++
-	out.Tx = r.lastTx
-	t.to, t.sent = hop.To, e.Now()
-	r.pending[out.Tx] = t
-	if out.BodyKind == wire.BodyKind_BODY_MESSAGE && !out.Reply {
-		r.messages[sentCall{out.Call, t.to}] = t
-	}
-	r.charges.add(t.owner, 1)
-	r.outboxes.countInFlight(t, 1)
+	r.unacked.add(t, hop.To, e.Now())
 	if t.misses == 0 {
 		r.budget.earn()
 	}
@@ -175,19 +167,19 @@ func hopTimer(tx uint64) env.TimerKey {
 func (r *Router) OnAck(e env.Env, from idspace.ID, a *wire.Ack) {
 	defer r.sendHeldBack(e, from)
 	for _, tx := range a.Earlier {
-		if t := r.pending[tx]; t != nil && t.to == from {
+		if t := r.unacked.byTx[tx]; t != nil && t.to == from {
 			r.outboxes.adaptWindow(t, e.Now())
-			r.clearPending(e, tx)
+			r.unacked.remove(e, tx)
 			r.paceAck(e, t)
 		} else if late := r.timedOut.find(tx); late != nil && late.to == from {
 			*late.accepted = true
 		}
 	}
 	arrived := e.Now().Add(-min(time.Duration(a.WaitedUs)*time.Microsecond, wire.MaxAckWait))
-	if t := r.pending[a.Tx]; t != nil && t.to == from {
+	if t := r.unacked.byTx[a.Tx]; t != nil && t.to == from {
 		e.Post(&env.Heard{Peer: from, RTT: max(arrived.Sub(t.sent), 0)})
 		r.outboxes.adaptWindow(t, arrived)
-		r.clearPending(e, a.Tx)
+		r.unacked.remove(e, a.Tx)
 		if a.Busy && t.in != nil { // only requests can be rejected as busy
 			r.onBusyAck(e, t)
 		} else {
@@ -200,19 +192,6 @@ func (r *Router) OnAck(e env.Env, from idspace.ID, a *wire.Ack) {
 			*late.accepted = true
 		}
 	}
-}
-
-// clearPending stops waiting for the acknowledgement of transmission tx.
-func (r *Router) clearPending(e env.Env, tx uint64) {
-	t := r.pending[tx]
-	if sent := (sentCall{t.msg.Call, t.to}); r.messages[sent] == t {
-		delete(r.messages, sent)
-	}
-	r.charges.add(t.owner, -1)
-	r.outboxes.countInFlight(t, -1)
-	t.crossedLeave = false
-	delete(r.pending, tx)
-	e.StopTimer(hopTimer(tx))
 }
 
 // reroute chooses a next hop for an envelope that is not in flight, or drops it if its deadline has
@@ -243,7 +222,7 @@ func (r *Router) sendRequest(e env.Env, t *transit) {
 	}
 	switch {
 	case hop.Wait:
-		r.park(e, t)
+		r.parked.add(e, t)
 	case hop.Rule == wire.Rule_RULE_ROOT || t.needsUpcall:
 		r.decideAgain(e, t)
 	default:
@@ -284,33 +263,4 @@ func appendNote(notes []*wire.HopNote, line *wire.HopNote) []*wire.HopNote {
 		return notes
 	}
 	return append(slices.Clone(notes), line)
-}
-
-// park holds an envelope whose possible next hops are all suspected, until the failure detector has
-// confirmed or cleared the suspicion.
-func (r *Router) park(e env.Env, t *transit) {
-	t.tried = nil
-	r.parked = append(r.parked, t)
-	r.charges.add(t.owner, 1)
-	r.unparkIn(e, r.cfg.Park)
-}
-
-// unparkIn schedules a retry of the envelopes that have no usable next hop, unless an earlier retry
-// is already scheduled.
-func (r *Router) unparkIn(e env.Env, in time.Duration) {
-	at := e.Now().Add(in)
-	if r.unparkAt == 0 || at < r.unparkAt {
-		r.unparkAt = at
-		e.SetTimer(env.TimerKey{Machine: env.Routing, What: timerPark}, in)
-	}
-}
-
-// unpark retries all envelopes that had no usable next hop.
-func (r *Router) unpark(e env.Env) {
-	parked := r.parked
-	r.parked, r.unparkAt = nil, 0
-	for _, t := range parked {
-		r.charges.add(t.owner, -1)
-		r.reroute(e, t)
-	}
 }
