@@ -161,9 +161,10 @@ func (j *joining) shouldProxy(m *wire.Routed, from idspace.ID) bool {
 }
 
 // viaProxy returns the outgoing request and the next hop for a request that this joining node
-// forwards. If the neighbor map has a node closer to the target, that node is the next hop. Otherwise
-// this node is the future root (soon is true), and the request goes to a proxy with this node
-// excluded from routing. If m.Excluded is full, the hop is RULE_ROOT and the caller must refuse m.
+// forwards. If the neighbor map has a node closer to the target, that node is the next hop.
+// Otherwise this node is the future root (soon is true), and the request goes to a proxy with this
+// node excluded from routing. If m.Excluded is full, the hop is RULE_ROOT and the caller must
+// refuse m.
 func (j *joining) viaProxy(m *wire.Routed) (out *wire.Routed, hop surrogate.Hop, soon bool) {
 	hop = j.hops.nextHop(m, nil)
 	switch {

@@ -62,7 +62,8 @@ func (t *upcallTable) appOf(m *wire.Routed) string {
 	return ""
 }
 
-// refuseUnsent tells the state machine that originated m that it was refused as busy and never sent.
+// refuseUnsent tells the state machine that originated m that it was refused as busy, and
+// never sent.
 func (t *upcallTable) refuseUnsent(e env.Env, m *wire.Routed) {
 	t[m.BodyKind].OnLost(e, m, wire.Refusal_REFUSAL_BUSY)
 }
