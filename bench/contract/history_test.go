@@ -39,7 +39,11 @@ func TestHistoriesBesideKadDHT(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 2, 200)), func(t *testing.T, seed uint64) {
 		p := newPlan(seed)
-		theirs, ours := play(t, p, constructors["kad-dht"]), play(t, p, constructors["tapestry"])
+		ours := play(t, p, constructors["tapestry"])
+		if len(ours) == 0 {
+			return
+		}
+		theirs := play(t, p, constructors["kad-dht"])
 		t.Logf("kad-dht fails %v, tapestry %v", slices.Sorted(maps.Keys(theirs)), slices.Sorted(maps.Keys(ours)))
 		for kind, failure := range ours {
 			if theirs[kind] == "" {
@@ -67,6 +71,9 @@ type history struct {
 	indexes  int // that the network has given out
 	streams  []echoStream
 	newConns atomic.Int32
+
+	strangers   [][]host.Host // by their index in the plan
+	endMeetings func()        // see meetStrangers
 
 	mu       sync.Mutex
 	stage    string
@@ -107,6 +114,7 @@ func play(t *testing.T, p plan, c constructor) (failures map[string]string) {
 			h.checkRouting()
 			time.Sleep(time.Until(end)) // bubble: the caller's
 			h.checkStreams()
+			h.endMeetings()
 		}
 		h.checkIdle()
 		h.checkCrowd()
@@ -221,9 +229,13 @@ func (in *instance) info() peer.AddrInfo {
 // startRouter makes the router of program i, and the connections between it and the first count.
 func (h *history) startRouter(i, count int) {
 	in := h.running[i]
-	s := settings{store: newStore(), client: in.Client, auto: in.Verdict != network.ReachabilityUnknown}
-	if first := h.running[0].info(); i > 0 && h.Discovery == "seeds" {
-		s.seeds = func() []peer.AddrInfo { return []peer.AddrInfo{first} }
+	s := settings{store: newStore(), client: in.Client, auto: in.Verdict != network.ReachabilityUnknown, secret: h.secret()}
+	if i >= h.Servers && h.Discovery == "seeds" {
+		var servers []peer.AddrInfo
+		for _, server := range h.running[:h.Servers] {
+			servers = append(servers, server.info())
+		}
+		s.seeds = func() []peer.AddrInfo { return slices.Clone(servers) }
 	}
 	var peers []*instance
 	for k, other := range h.running[:count] {
@@ -248,8 +260,8 @@ func (h *history) startRouter(i, count int) {
 }
 
 // admit has the first count programs dial program i, if that is their way to meet it. A bootstrap
-// peer that returns is left to the routers.
-func (h *history) admit(i, count int) {
+// peer that returns is left to the routers. It returns those that have dialed.
+func (h *history) admit(i, count int) (dialers []*instance) {
 	time.Sleep(100 * time.Millisecond) // bubble: the caller's; a dial from before i's start has ended
 	for k, other := range h.running[:count] {
 		if h.dials(k, i) && h.Discovery != "first" && h.Discovery != "all" {
@@ -257,8 +269,10 @@ func (h *history) admit(i, count int) {
 				time.Sleep(swarm.BackoffBase + time.Second) // bubble: the caller's; its router has dialed in vain
 			}
 			h.connect(other, h.running[i])
+			dialers = append(dialers, other)
 		}
 	}
+	return dialers
 }
 
 // checkFirstCalls has a program that has just connected find its peers' content, and provide its
@@ -294,7 +308,7 @@ func (h *history) startCrowd() (crowd []*instance) {
 	for range h.Crowd {
 		in := &instance{Host: h.net.Host()}
 		h.indexes++
-		router, _, err := h.new(in.Host, settings{store: newStore(), client: true})
+		router, _, err := h.new(in.Host, settings{store: newStore(), client: true, secret: h.secret()})
 		in.router = must(router, err)
 		h.Cleanup(func() { router.Close() })
 		h.connect(in, h.running[0])
@@ -344,6 +358,9 @@ func (h *history) startAll() {
 	for i := range h.running {
 		h.newHost(i, "new")
 	}
+	h.startStrangers()
+	h.meetStrangers()
+	defer h.endMeetings()
 	var all sync.WaitGroup
 	for i := range h.running {
 		if h.Together {
@@ -351,7 +368,15 @@ func (h *history) startAll() {
 			continue
 		}
 		h.startRouter(i, i)
-		h.admit(i, i)
+		for _, dialer := range h.admit(i, i) {
+			all.Go(func() {
+				time.Sleep(100 * time.Millisecond) // bubble: the caller's; the routers have begun to meet
+				h.checkMiss(dialer)
+			})
+		}
+		if i == 0 && h.Alone {
+			h.checkAlone()
+		}
 		time.Sleep(time.Second) // bubble: the caller's
 	}
 	all.Wait()
@@ -364,6 +389,7 @@ func (h *history) startAll() {
 	})
 	time.Sleep(time.Minute) // bubble: the caller's
 	h.checkRouting()
+	h.each(func(_ context.Context, _ int, in, _ *instance) { h.checkMiss(in) })
 }
 
 func (h *history) happen(e event) {
@@ -394,20 +420,22 @@ func (h *history) happen(e event) {
 	if !e.keepsHost() {
 		h.newHost(e.Program, e.Back)
 	}
+	h.meetStrangers()
 	if e.How != "cut" {
 		h.startRouter(e.Program, len(h.running))
 		h.admit(e.Program, len(h.running))
 	}
 }
 
-// each calls f concurrently for each program, with the next one on the list.
+// each calls f concurrently for each program, with the next one on the list. A bootstrap server is
+// never the next of another.
 func (h *history) each(f func(ctx context.Context, i int, in, next *instance)) {
 	var all sync.WaitGroup
 	for i, in := range h.running {
 		all.Go(func() {
 			ctx, cancel := context.WithTimeout(h.Context(), callTimeout)
 			defer cancel()
-			f(ctx, i, in, h.running[(i+1)%len(h.running)])
+			f(ctx, i, in, h.running[max(i+1, h.Servers)%len(h.running)])
 		})
 	}
 	all.Wait()

@@ -18,6 +18,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/libp2p/go-libp2p/core/routing"
 	"github.com/libp2p/go-libp2p/p2p/net/connmgr"
 
@@ -47,7 +48,8 @@ type settings struct {
 	seeds  func() []peer.AddrInfo // may be nil
 	store  datastore.Batching
 	client bool
-	auto   bool // the router decides whether it is a client
+	auto   bool   // the router decides whether it is a client
+	secret string // may be empty; for kad-dht, which has none, it is part of the protocol's name
 }
 
 // anyValue accepts all values.
@@ -61,7 +63,7 @@ type constructor func(host.Host, settings) (plugin, table, error)
 var constructors = map[string]constructor{
 	"kad-dht": func(h host.Host, s settings) (plugin, table, error) {
 		opts := []dht.Option{
-			dht.ProtocolPrefix("/myapp/mainnet"), dht.Datastore(s.store), dht.Mode(dht.ModeServer),
+			dht.ProtocolPrefix(protocol.ID("/myapp/mainnet" + s.secret)), dht.Datastore(s.store), dht.Mode(dht.ModeServer),
 			dht.NamespacedValidator("v", anyValue{}),
 		}
 		if s.seeds != nil {
@@ -85,6 +87,9 @@ var constructors = map[string]constructor{
 		}
 		if s.seeds != nil {
 			opts = append(opts, tapestry.WithSeeds(tapestry.SeedFunc(func(context.Context) ([]peer.AddrInfo, error) { return s.seeds(), nil })))
+		}
+		if s.secret != "" {
+			opts = append(opts, tapestry.WithSecret(s.secret))
 		}
 		if s.client {
 			opts = append(opts, tapestry.WithMode(tapestry.ModeClient))

@@ -12,12 +12,16 @@ import (
 type plan struct {
 	Seed         uint64
 	Transport    string // "memory", "tcp" or "quic"; see p2ptest.Config
-	Discovery    string // see dials; with "seeds", a program has the first among its seeds
+	Discovery    string // see dials; with "seeds", a program has the bootstrap servers as its seeds
+	Servers      int    // the first programs are bootstrap servers, which do not know each other
+	Secret       bool   // the programs have one
+	Alone        bool   // the first runs for a minute before the others start
 	Together     bool   // all start at the same time
 	StreamsFirst bool   // after an event, the programs connect to each other before they use their routers
 	Crowd        int    // the number of further clients, which provide one key and then idle
 	Programs     []traits
 	Events       []event
+	Strangers    []strangers
 }
 
 // traits describe a program and its host, which has libp2p's default resource limits.
@@ -30,6 +34,15 @@ type traits struct {
 	NATOptions    bool
 	Hidden        bool                 // it announces only a private address, at which nobody can dial it
 	Verdict       network.Reachability // of its AutoNAT client; if there is one, the router chooses its mode
+}
+
+// strangers are hosts outside the overlay, which one program meets in turn for its other protocols.
+type strangers struct {
+	Program  int
+	Lack     string // the "protocol", "room" for a connection, or the "secret"
+	Count    int
+	Inbound  bool // they dial the program
+	Interval time.Duration
 }
 
 // An event takes one program away, and brings it back.
@@ -49,7 +62,7 @@ func (e event) keepsHost() bool { return e.How == "cut" || e.How == "router" }
 func (p plan) dials(i, k int) bool {
 	switch p.Discovery {
 	case "first":
-		return i > 0 && k == 0
+		return i >= p.Servers && k < p.Servers
 	case "all":
 		return k < i
 	case "star":
@@ -89,5 +102,39 @@ func newPlan(seed uint64) plan {
 		p.Events = append(p.Events, e)
 	}
 	p.StreamsFirst = chance(2)
+	p.drawServers(r)
+	p.drawStrangers(r)
 	return p
+}
+
+func (p *plan) drawServers(r *rand.Rand) {
+	p.Servers = 1
+	if p.Discovery == "first" || p.Discovery == "seeds" {
+		p.Servers = oneOf(r, 1, 2)
+	}
+	if p.Servers == 1 {
+		return
+	}
+	onlyClients := oneOf(r, false, true)
+	for i := p.Servers; i < len(p.Programs); i++ {
+		p.Programs[i].Client = p.Programs[i].Client || onlyClients
+	}
+	for i, e := range p.Events {
+		if e.Program < p.Servers {
+			p.Events[i].Back = "same"
+		}
+	}
+}
+
+func (p *plan) drawStrangers(r *rand.Rand) {
+	p.Alone = !p.Together && oneOf(r, false, true)
+	for range r.IntN(3) {
+		s := strangers{
+			Program: oneOf(r, 0, r.IntN(len(p.Programs))), Lack: oneOf(r, "protocol", "room", "secret"),
+			Count: oneOf(r, 1, 10), Interval: oneOf(r, 3*time.Second, 20*time.Second),
+		}
+		s.Inbound = s.Lack != "room" && r.IntN(3) == 0
+		p.Secret = p.Secret || s.Lack == "secret"
+		p.Strangers = append(p.Strangers, s)
+	}
 }
