@@ -280,7 +280,7 @@ func (m *Machine) BeginSearch(now mono.Time, id idspace.ID, current []Address) (
 type Handshake struct {
 	Address Address
 	Node    Node   // zero if none has responded
-	Status  Status // if none has: Silent or Closed
+	Status  Status // if none has: Silent, Closed, or Untested if nothing was sent
 	Reason  string // if none has
 }
 
@@ -305,6 +305,7 @@ func (m *Machine) OnSearched(now mono.Time, id idspace.ID, results []Handshake) 
 		switch {
 		case !h.Node.ID.IsZero():
 			m.onOtherNode(c, h.Address, h.Node)
+		case h.Status == Untested:
 		case c.addresses.find(h.Address.Name) != nil || c.anonymous:
 			c.onNoNode(h)
 		}

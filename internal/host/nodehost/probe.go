@@ -118,7 +118,20 @@ func (h *shared) probe(ctx context.Context, want peer.ID, a multiaddr.Multiaddr)
 
 // probeIP bypasses the swarm if the program has consented, or if the reserve is low. An outage of
 // any length then leaves the black hole detector as it is. The gater still decides.
-func (h *shared) probeIP(ctx context.Context, want peer.ID, a multiaddr.Multiaddr) (peer.ID, error) {
+func (h *shared) probeIP(ctx context.Context, want peer.ID, a multiaddr.Multiaddr) (p peer.ID, err error) {
+	burst := maxFailureBurst
+	if past, _ := h.histories.Peek(want); past.worked != nil && !a.Equal(past.worked) && multiaddr.Contains(past.stale, a) {
+		burst = maxStaleBurst
+	}
+	affordable := h.failures.spend(a, 1, burst)
+	if !affordable {
+		return "", ErrProbeRate
+	}
+	defer func() {
+		if err == nil {
+			h.failures.spend(a, -1, maxFailureBurst)
+		}
+	}()
 	direct := h.consent || (isWatched(a) && !h.reserve.take())
 	if direct && h.swarm != nil && h.swarm.CanDial(cmp.Or(want, nobody), a) {
 		return h.handshake(ctx, a)

@@ -152,7 +152,13 @@ func (h *shared) dialAndNote(ctx context.Context, p peer.ID) (network.Conn, erro
 	}
 	if err != nil {
 		h.noteFailure(p)
-		h.reserve.failed(countWatched(slices.DeleteFunc(h.AddrsOf(p), addrs.IsRelayed)), err)
+		direct := slices.DeleteFunc(h.AddrsOf(p), addrs.IsRelayed)
+		h.reserve.failed(countWatched(direct), err)
+		for _, a := range direct {
+			if !errors.Is(err, swarm.ErrDialBackoff) {
+				h.failures.spend(a, 1, maxFailureBurst)
+			}
+		}
 	}
 	return c, err
 }

@@ -2,6 +2,7 @@ package nodehost
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -30,6 +31,7 @@ type shared struct {
 	sized   bool // its resource manager is that of HostOptions, which has room for all that a node does
 
 	reserve      reserve
+	failures     *failureRate
 	histories    lru.Cache[peer.ID, history]
 	programDials lru.Cache[peer.ID, Arrival]
 
@@ -47,6 +49,10 @@ func newShared(h host.Host, overlay string) *shared {
 	s.common = newCommon(h, newPriorities(h.ConnManager(), overlay, members, guests))
 	s.histories, _ = lru.New[peer.ID, history](maxRemembered) // These fail only for a size below 1.
 	s.programDials, _ = lru.New[peer.ID, Arrival](maxRemembered)
+	if _, isNull := h.Network().ResourceManager().(*network.NullResourceManager); !s.sized && !isNull {
+		s.failures = new(failureRate)
+		s.failures.fullAt, _ = lru.New[netip.Prefix, time.Time](maxRemembered)
+	}
 	return s
 }
 

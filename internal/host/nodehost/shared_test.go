@@ -3,6 +3,7 @@ package nodehost
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"sync/atomic"
@@ -15,6 +16,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
+	rcmgr "github.com/libp2p/go-libp2p/p2p/host/resource-manager"
 	"github.com/libp2p/go-libp2p/p2p/net/conngater"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/multiformats/go-multiaddr"
@@ -162,6 +164,41 @@ func TestFailedDialsLeaveNoTrace(t *testing.T) {
 			}
 		}
 	}
+}
+
+// libp2p's default rate of connections per IP address counts inbound and outbound ones together.
+func TestFailedHandshakesLeaveRoomForThePeer(t *testing.T) {
+	for _, wasConnected := range []bool{false, true} {
+		for _, attempts := range []int{1, 3, 10, 30} {
+			synctest.Test(t, func(t *testing.T) {
+				net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, TCP: true})
+				other, h := net.Host(), attach(t, net.Host(defaultLimits()))
+				at := other.Addrs()[0]
+				if wasConnected {
+					must(0, h.host.Connect(t.Context(), *host.InfoFromHost(other)))
+				}
+				for port := range 9 {
+					h.AddAddrs(other.ID(), []multiaddr.Multiaddr{at, at[:1].Encapsulate(multiaddr.StringCast(fmt.Sprint("/tcp/", 9000+port)))}, time.Hour)
+				}
+				other.Close()
+				for range attempts {
+					time.Sleep(time.Second)
+					h.Dial(within(t), other.ID())
+				}
+				back := net.Move(0, 0)
+				err := back.Connect(t.Context(), *host.InfoFromHost(h.host))
+				time.Sleep(time.Second)
+				if err != nil || !h.hasOpenConn(back.ID()) {
+					t.Errorf("connected before: %v, %d attempts: the peer is refused: %v", wasConnected, attempts, err)
+				}
+			})
+		}
+	}
+}
+
+func defaultLimits() libp2p.Option {
+	limits := rcmgr.NewFixedLimiter(rcmgr.DefaultLimits.AutoScale())
+	return libp2p.ResourceManager(must(rcmgr.NewResourceManager(limits, rcmgr.WithMetricsDisabled())))
 }
 
 // closing is a host that still lists a closed connection, as libp2p does for a moment.

@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -152,6 +153,8 @@ func handshakeOf(a recovery.Address, p peer.ID, err error) recovery.Handshake {
 	switch {
 	case err == nil:
 		return recovery.Handshake{Address: a, Node: nodeOf(p)}
+	case errors.Is(err, nodehost.ErrProbeRate):
+		return recovery.Handshake{Address: a, Status: recovery.Untested}
 	case bootstrap.IsDefinitive(err):
 		return recovery.Handshake{Address: a, Status: recovery.Closed, Reason: "connection refused: no node listens on that port"}
 	case os.IsTimeout(err):
