@@ -22,6 +22,9 @@ const (
 	routers = 2
 	// maxRouterProbes limits a client's concurrent probes, each of which needs a new connection.
 	maxRouterProbes = 3
+	// candidatesDelay is how long a new client waits for its router's candidates before it turns to the
+	// other seeds, in addition to the round trips.
+	candidatesDelay = 100 * time.Millisecond
 )
 
 // routerSet decides which members a client takes as routers. The routers themselves are the entries
@@ -73,11 +76,14 @@ func (s *routerSet) advertise(e env.Env, ids []idspace.ID) {
 func (m *Member) becomeClient(e env.Env) {
 	m.joiner.finish(e, surrogate.Client)
 	m.findRouters(e)
+	if len(m.partition.seeds) > 1 { // The router's reply takes two round trips, and may list no member.
+		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerRow}, candidatesDelay+4*m.routers.farthest().RTT)
+	}
 }
 
 // findRouters looks for routers if this client has too few, or has joined recently and may find
 // closer ones. It probes nodes that it already knows and asks one router for more nodes. If it has
-// no router to ask, it probes the seeds.
+// no router to ask, or that knows no other member, it probes the seeds, which may not know each other.
 //
 // A client without routers is unreachable and has probably lost its own connectivity. Such a client
 // therefore searches more often, and also retries the nodes that it had found dead.
@@ -97,10 +103,13 @@ func (m *Member) findRouters(e env.Env) {
 	m.candidates.considerAll(e)
 	if to, ok := randomOf(e, m.tables.Map.All()); ok {
 		m.exchanger.requestCandidates(e, to)
-		return
+		hasCandidates := m.neighbors.age(e.Now()) == 0 || m.candidates.inFlight() > 0 // At first, the reply may bring some.
+		if hasCandidates || m.tables.Map.Len() >= routers {
+			return
+		}
 	}
 	for _, seed := range m.partition.seeds {
-		if !m.candidates.isProbing(seed) && m.candidates.inFlight() < maxRouterProbes && affordable(e, seed) {
+		if !m.tables.Map.Has(seed) && !m.candidates.isProbing(seed) && m.candidates.inFlight() < maxRouterProbes && affordable(e, seed) {
 			m.candidates.startProbe(e, &env.Probe{Peer: seed, Use: wire.Use_USE_SOLE, Priority: env.Optional})
 		}
 	}
@@ -119,6 +128,8 @@ func (m *Member) onRouterProbed(e env.Env, v *env.Verdict, use wire.Use) {
 		m.neighbors.dropExtraRouter(e)
 		if m.tables.Phase == surrogate.Joining && m.tables.Map.Len() > 0 {
 			m.becomeClient(e)
+		} else if m.tables.Map.Has(v.Peer) && m.tables.Map.Len() == routers {
+			m.exchanger.sendRow(e, v.Peer, rowToSend{}) // The routers may not know each other.
 		}
 	case m.routers.accepts(v.RTT):
 		m.candidates.probe(e, v.Peer, wire.Use_USE_SOLE)

@@ -130,6 +130,9 @@ type rowToSend struct {
 
 func (x *exchanger) sendRow(e env.Env, to idspace.ID, r rowToSend) {
 	row := x.tables.Map.Row(r.level)
+	if x.tables.Client { // It has no leaf set, and its routers may be in any row.
+		row = x.tables.Map.All()
+	}
 	unbiased := x.sampler.unbiased(e, r.level)
 	maxRefs := min(len(row)+len(unbiased), wire.MaxRefs)
 	l := listContent{refs: make([]byte, 0, maxRefs*wire.RefSize)}
