@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/routing"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
@@ -37,6 +40,9 @@ const leaveTimeout = 2 * time.Second
 // With [ModeClient], the node cannot be an overlay of one. Its calls fail with [ErrNotJoined] until
 // it knows of a member, and then wait for it to join. No call waits for a seed whose host responds
 // without the overlay's protocol.
+//
+// While the node meets another overlay, a lookup that finds nothing waits for up to 20 seconds
+// within its context.
 //
 // Announcements expire after 48 hours, unless [WithProvideTTL] sets another time. The caller keeps
 // ownership of h, and must close the Routing first.
@@ -197,6 +203,7 @@ func retrySeq[T any](ctx context.Context, r *Routing, patient bool, results iter
 	return func(yield func(T, error) bool) {
 		expiry := overlay.Expiry(ctx)
 		begun := false
+		results := delayed(ctx, r, results)
 		attempt := func() error {
 			for result, err := range overlay.RetrySeq(ctx, overlayOf(r.node).Retrier, results) {
 				if err != nil {
@@ -218,6 +225,39 @@ func retrySeq[T any](ctx context.Context, r *Routing, patient bool, results iter
 			yield(none, retriedError(ctx, callError(expiry, err)))
 		}
 	}
+}
+
+// maxDelay bounds how long a call waits for the end of a doubt. It covers a meeting and a merge.
+const maxDelay = 2 * absence.MoveTime
+
+// delayed restarts the results of a standalone node while they begin with a brief doubt, and the
+// call has time left. Any connection of the program can cause such a doubt.
+func delayed[T any](ctx context.Context, r *Routing, results iter.Seq2[T, error]) iter.Seq2[T, error] {
+	began, limit := time.Now(), min(time.Until(overlay.Expiry(ctx)), maxDelay)
+	return func(yield func(T, error) bool) {
+		backoff := job.Backoff{Min: 50 * time.Millisecond, Max: 500 * time.Millisecond}
+		for again := true; again; {
+			again = false
+			mayRepeat := r.node.settings.standalone
+			for result, err := range results {
+				if mayRepeat && isBriefDoubt(err) {
+					delay := job.Jitter(backoff.Next())
+					again = time.Since(began)+delay < limit && job.Sleep(ctx, delay)
+				}
+				mayRepeat = false
+				if again || !yield(result, err) {
+					break
+				}
+			}
+		}
+	}
+}
+
+// isBriefDoubt reports whether the roots have replied, but a doubt that ends soon has kept the
+// result unknown. Retries after other failures add load, and are left to the Retrier.
+func isBriefDoubt(err error) bool {
+	others := []error{overlay.ErrLasting, ErrBusy, ErrNoRoute, ErrMaybeDelivered, ErrNotJoined, ErrClosed, context.DeadlineExceeded}
+	return errors.Is(err, ErrUnknown) && !slices.ContainsFunc(others, func(other error) bool { return errors.Is(err, other) })
 }
 
 // awaitSeeds reports whether err is due to seeds or saved neighbors that a standalone node had not
