@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,6 +22,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/libp2p/go-libp2p/core/routing"
+	"github.com/libp2p/go-libp2p/p2p/net/conngater"
 	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/client"
 	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/relay"
 	"github.com/multiformats/go-multiaddr"
@@ -311,6 +313,170 @@ func TestSilentPeerDelaysALoneNodeBriefly(t *testing.T) {
 				t.Fatalf("a lookup took %v", took)
 			}
 		}
+	})
+}
+
+// checkMissingValues checks that r reports a value as absent, each of count times within limit.
+func checkMissingValues(t *testing.T, r *tapestry.Routing, count int, limit time.Duration) {
+	t.Helper()
+	for range count {
+		began := time.Now()
+		_, err := r.GetValue(t.Context(), routing.KeyForPublicKey("absent"))
+		if took := time.Since(began); !errors.Is(err, routing.ErrNotFound) || took > limit {
+			t.Errorf("an absent value: %v after %v", err, took)
+		}
+		pass(time.Second)
+	}
+	if failures := r.Node().Status().RoutingFailures; failures > 0 {
+		t.Errorf("%d calls count as failed", failures)
+	}
+}
+
+// dialInTurn has r's host connect to one peer after the other, in the background.
+func dialInTurn(t *testing.T, r *tapestry.Routing, peers []host.Host, interval time.Duration) {
+	for i, p := range peers {
+		timer := time.AfterFunc(time.Duration(i)*interval, func() { r.Host().Connect(t.Context(), *host.InfoFromHost(p)) })
+		t.Cleanup(func() { timer.Stop() })
+	}
+}
+
+func TestPeersWithoutRoomSpoilNoMiss(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		r, gater := newRouting(t, net.Host()), must(conngater.NewBasicConnectionGater(nil))
+		gater.BlockPeer(r.Host().ID())
+		dialInTurn(t, r, net.Hosts(10, libp2p.ConnectionGater(gater)), 3*time.Second)
+		checkMissingValues(t, r, 1, 6*time.Second)
+		pass(5 * time.Second)
+		checkMissingValues(t, r, 10, quickly)
+	})
+}
+
+// checkRarelyDials checks that r opens few connections in the next minutes.
+func checkRarelyDials(t *testing.T, r *tapestry.Routing) {
+	t.Helper()
+	pass(time.Minute)
+	var conns atomic.Int32
+	r.Host().Network().Notify(&network.NotifyBundle{ConnectedF: func(_ network.Network, c network.Conn) {
+		conns.Add(1)
+		time.AfterFunc(time.Second, func() { c.Close() })
+	}})
+	pass(5 * time.Minute)
+	if conns.Load() > 2 {
+		t.Errorf("%d connections in five minutes", conns.Load())
+	}
+}
+
+func TestPeerWithAnotherSecretIsRarelyDialedAgain(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		r := newRouting(t, net.Host(), tapestry.WithSecret(tapestry.NewSecret()))
+		other := newRouting(t, net.Host(), tapestry.WithSecret(tapestry.NewSecret()))
+		connect(t, r, other)
+		pass(time.Second)
+		r.Host().Network().ClosePeer(other.Host().ID())
+		checkRarelyDials(t, r)
+	})
+}
+
+func TestPeerWithoutRoomIsRarelyDialedAgain(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		r, gater := newRouting(t, net.Host()), must(conngater.NewBasicConnectionGater(nil))
+		gater.BlockPeer(r.Host().ID())
+		dialInTurn(t, r, net.Hosts(1, libp2p.ConnectionGater(gater)), 0)
+		pass(time.Second)
+		connect(t, newRouting(t, net.Host()), r)
+		checkRarelyDials(t, r)
+	})
+}
+
+func TestPeersWithoutTheSecretSpoilNoMiss(t *testing.T) {
+	for _, members := range []int{1, 3} {
+		t.Run(fmt.Sprint(members), func(t *testing.T) {
+			inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+				all := routingOverlay(t, net, members, tapestry.WithSecret(tapestry.NewSecret()))
+				strangers := net.Hosts(16)
+				for i, h := range strangers {
+					if i%3 == 0 {
+						newRouting(t, h, tapestry.WithSecret(tapestry.NewSecret()))
+					} else {
+						newRouting(t, h)
+					}
+				}
+				dialInTurn(t, all[0], strangers, 800*time.Millisecond)
+				pass(time.Second)
+				checkMissingValues(t, all[0], 1, 8*time.Second) // The first strangers may have the secret.
+				checkMissingValues(t, all[0], 3, quickly)
+			})
+		})
+	}
+}
+
+func TestMissWaitsForAMeeting(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		all := routingOverlay(t, net, 3)
+		for _, reader := range all {
+			connect(t, all[1], newRouting(t, net.Host()))
+			pass(50 * time.Millisecond)
+			checkMissingValues(t, reader, 1, 3*time.Second)
+		}
+	})
+}
+
+func TestClientsJoinServersThatDoNotKnowEachOther(t *testing.T) {
+	for _, way := range []string{"seeds", "dials", "late dial"} {
+		t.Run(way, func(t *testing.T) {
+			inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+				a, b := newRouting(t, net.Host()), newRouting(t, net.Host())
+				provideOwn(t, a, b)
+				pass(time.Minute)
+				opts := []tapestry.Option{tapestry.WithMode(tapestry.ModeClient)}
+				if way == "seeds" {
+					opts = append(opts, tapestry.WithSeeds(nodetest.Seeds(a.Host(), b.Host())))
+				}
+				client := newRouting(t, net.Host(), opts...)
+				switch way {
+				case "seeds":
+					pass(quickly)
+				case "dials":
+					connect(t, client, a)
+					connect(t, client, b)
+				case "late dial":
+					connect(t, client, a)
+					pass(time.Minute)
+					connect(t, client, b)
+					pass(50 * time.Millisecond)
+				}
+				checkFinds(t, []*tapestry.Routing{client, a, b}, a, b)
+			})
+		})
+	}
+}
+
+func TestMemberJoinsSeedsThatDoNotKnowEachOther(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		a, b := newRouting(t, net.Host()), newRouting(t, net.Host())
+		provideOwn(t, a, b)
+		member := newRouting(t, net.Host(), tapestry.WithSeeds(nodetest.Seeds(a.Host(), b.Host())))
+		pass(quickly)
+		checkFinds(t, []*tapestry.Routing{member, a, b}, a, b)
+	})
+}
+
+// The member is not in the first row of the other client's neighbor map.
+func TestClientJoinsThroughAClient(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		member := newRouting(t, net.Host())
+		provideOwn(t, member)
+		digit := func(p peer.ID) byte { return tapestry.NodeIDFromPeer(p).String()[0] }
+		i := 3 // The hosts have the keys before it.
+		for digit(must(peer.IDFromPrivateKey(p2ptest.Key(1, i)))) != digit(member.Host().ID()) {
+			i++
+		}
+		first := newRouting(t, net.Again(i), tapestry.WithMode(tapestry.ModeClient))
+		connect(t, first, member)
+		pass(5 * time.Second)
+		second := newRouting(t, net.Host(), tapestry.WithMode(tapestry.ModeClient))
+		connect(t, second, first)
+		checkFinds(t, []*tapestry.Routing{second}, member)
 	})
 }
 

@@ -451,17 +451,20 @@ func (h *history) checkRouting() {
 			h.fail("providers", "program %d finds none; Provide has returned %v", i, err)
 		}
 	})
-	h.each(func(ctx context.Context, i int, in, next *instance) { h.checkValue(ctx, i, in, next, true) })
+	apart := make([]bool, len(h.running))
+	h.each(func(ctx context.Context, i int, in, next *instance) { apart[i] = h.checkValue(ctx, i, in, next, true) })
 	h.each(func(ctx context.Context, i int, in, next *instance) {
-		if _, err := in.router.FindPeer(ctx, next.ID()); err != nil {
+		// Programs in separate overlays have failed already. They find each other only while their
+		// connection managers happen to keep a connection between them.
+		if _, err := in.router.FindPeer(ctx, next.ID()); err != nil && !apart[i] {
 			h.fail("peers", "program %d: %v", i, err)
 		}
 	})
 }
 
 // checkValue has one program read what another has stored. Before the overlay has settled, only a
-// wrong answer counts.
-func (h *history) checkValue(ctx context.Context, i int, reader, writer *instance, settled bool) {
+// wrong answer counts. It reports whether the reader has taken the value for absent.
+func (h *history) checkValue(ctx context.Context, i int, reader, writer *instance, settled bool) (absent bool) {
 	key := fmt.Sprint("/v/", i, h.stage, settled)
 	err := writer.router.PutValue(ctx, key, []byte("x"))
 	if err == nil {
@@ -474,6 +477,7 @@ func (h *history) checkValue(ctx context.Context, i int, reader, writer *instanc
 	case err != nil && settled:
 		h.fail("values", "program %d: %v", i, err)
 	}
+	return errors.Is(err, routing.ErrNotFound)
 }
 
 func (h *history) openStreams() {

@@ -75,6 +75,7 @@ type contact struct {
 	retryable bool   // that has been reported, so the next attempt may try it again
 
 	refusalReported bool // see reportRefusals
+	unidentified    bool // it has closed the program's connection, and may run no node
 
 	connecting bool
 	checkedAt  mono.Time // when the last Connect ended

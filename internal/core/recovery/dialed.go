@@ -1,6 +1,8 @@
 package recovery
 
 import (
+	"time"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
@@ -30,15 +32,24 @@ func (m *Machine) OnDialed(id idspace.ID) bool {
 	return true
 }
 
+// distrustTTL is how long after a refusal the node has no doubt because of a peer that may refuse it
+// too. A program may dial such peers all the time, for its other protocols.
+const distrustTTL = time.Minute
+
 // OnDialRefused is like OnDialed for a peer that has closed the connection before it has listed its
-// protocols. Only a node without neighbors searches for it, and is in doubt meanwhile.
+// protocols. Only a node without neighbors searches for it, and may be in doubt meanwhile.
 func (m *Machine) OnDialRefused(now mono.Time, id idspace.ID) bool {
 	m.now = now
 	if m.links > 0 || !m.OnDialed(id) {
 		return false
 	}
 	c := m.contacts.find(id)
-	c.status, m.joiner.metUntil = Silent, max(m.joiner.metUntil, now.Add(silentWait))
+	_, isNode := m.peers.Role(id)
+	c.status, c.unidentified = Silent, !isNode
+	if j := &m.joiner; now >= j.distrustUntil || isNode {
+		j.metUntil = max(j.metUntil, now.Add(silentWait))
+	}
+	m.joiner.distrustUntil = now.Add(distrustTTL)
 	m.search.begin(c, expected)
 	return true
 }

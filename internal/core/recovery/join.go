@@ -152,6 +152,7 @@ func (j *joiner) onReady() {
 	}
 	if j.isStandalone() {
 		j.reviewVisitors()
+		j.probeOtherSeeds()
 		j.endChange()
 		j.contacts.set(leftNeighbor, nil)
 		return

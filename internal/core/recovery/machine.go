@@ -274,7 +274,7 @@ type Connection struct {
 func (m *Machine) OnPeer(now mono.Time, id idspace.ID, conn Connection) bool {
 	m.now = now
 	isOpen := !m.joined || m.joiner.mayRejoin()
-	meets := m.isStandalone() && m.role == Member
+	meets := m.isStandalone() && (m.role == Member || (m.role == Client && m.members == 1 && conn.ByProgram))
 	if !isOpen && m.isIsolated() && (!meets || m.joiner.lostNeighbor) {
 		m.connect(m.contacts.addVisitor(now, id, conn.ByProgram))
 		return true
@@ -309,6 +309,9 @@ type Fault struct {
 // OnFault reports that a link to a node could not be opened, or has broken.
 func (m *Machine) OnFault(now mono.Time, id idspace.ID, f Fault) {
 	m.now = now
+	if f.Lasting {
+		m.joiner.distrustUntil = now.Add(distrustTTL)
+	}
 	c := m.contacts.find(id)
 	if c == nil {
 		return

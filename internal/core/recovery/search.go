@@ -180,7 +180,10 @@ func (s *searcher) pace() {
 func (s *searcher) interval(c *contact) time.Duration {
 	age := c.searchedAt.Sub(c.lostAt)
 	interval := max(age/4, dial.MinSearchGap) * time.Duration(max(s.members/2, 1))
+	lacksSecret := c.rejects && c.is(dialed) && !c.is(seed) && !s.peers.Admitted(c.id)
 	switch {
+	case lacksSecret, c.unidentified && s.members > 0: // The program has dialed it for other protocols.
+		return max(2*age, interval)
 	case c.reached >= maxReached && s.joined: // It runs, but apparently refuses this node.
 		return seedInterval
 	case c.reached > 0 && (c.reached < maxReached || age < lossSpread):

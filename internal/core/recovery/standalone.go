@@ -35,6 +35,8 @@ type meetings struct {
 	rejoins      int       // consecutive ones
 	joinedAt     mono.Time // for the first time
 	metUntil     mono.Time // see absence.Standing
+
+	distrustUntil mono.Time // see distrustTTL
 }
 
 // A visit is the state of a contact of the kind visitor.
@@ -59,13 +61,19 @@ func (m *Machine) IsSettled() bool {
 // isOutsider reports whether c is a visitor that is probably in another overlay. Any stranger can
 // look like one, so a peer counts only if the program has dialed it, or while the node is new.
 func (j *joiner) isOutsider(c *contact) bool {
-	if !c.is(visitor) || !j.isStandalone() || !j.joined || j.role != Member || j.members >= smallOverlay || c.isDown() {
+	if !c.is(visitor) || !j.isStandalone() || !j.joined || j.role == Interim || j.members >= smallOverlay || c.isDown() {
 		return false
 	}
 	role, _ := j.peers.Role(c.id)
-	isExpected := j.now.Sub(j.joinedAt) < absence.FoundingTime && (!j.cfg.Private || j.peers.Admitted(c.id))
-	return (c.chosen || isExpected) && role == Member && !slices.Contains(j.peers.Neighbors(), c.id)
+	mayJoin := !j.cfg.Private || j.peers.Admitted(c.id) || (c.chosen && j.now >= j.distrustUntil)
+	isExpected := c.chosen || j.now.Sub(j.joinedAt) < absence.FoundingTime
+	if j.role == Client { // It has a second router in a moment, if its overlay has a second member.
+		isExpected = c.chosen && j.members == 1
+	}
+	return mayJoin && isExpected && role == Member && !j.isNeighbor(c)
 }
+
+func (j *joiner) isNeighbor(c *contact) bool { return slices.Contains(j.peers.Neighbors(), c.id) }
 
 // rejoinWait returns how long the node stays out of its own overlay for peers that are connected.
 // Any stranger can be one, so it waits longer only for those that it has admitted.
@@ -98,7 +106,7 @@ func (m *Machine) OnProtocol(id idspace.ID, speaks bool) {
 	if c == nil {
 		return
 	}
-	c.foreign = !speaks
+	c.foreign, c.unidentified = !speaks, false
 	if _, wasNode := m.peers.Role(id); !speaks && !wasNode {
 		c.forgetDialed()
 	}
@@ -126,8 +134,14 @@ func (j *joiner) pollVisitors() {
 		isOutsider := j.isOutsider(c)
 		c.outsider = c.outsider || isOutsider
 		switch {
+		case isOutsider && j.role == Client:
+			if j.dueOrWake(c.seenAt.Add(visitorDelay)) { // The overlays merge once c is a router too.
+				j.do(Probe{c.id})
+				j.endVisit(c, true)
+			}
 		case c.isDown() || (j.links > 0 && j.peers.Admitted(c.id) && !isOutsider):
-			j.endVisit(c, c.outsider && c.chosen && !c.isDown())
+			mayBringData := j.role == Member || j.isNeighbor(c)
+			j.endVisit(c, c.outsider && c.chosen && !c.isDown() && mayBringData)
 		case !j.dueOrWake(c.usableAt):
 			if c.helloAt == 0 {
 				c.helloAt = j.now
@@ -151,6 +165,18 @@ func (j *joiner) endVisit(c *contact, bringsData bool) {
 	c.kinds &^= visitor
 	if bringsData {
 		j.metUntil = max(j.metUntil, j.now.Add(absence.HandOverTime+j.now.Sub(cmp.Or(c.helloAt, j.now))))
+	}
+}
+
+// probeOtherSeeds has a new member of a small overlay probe the seeds that are not in it. They may
+// not know each other.
+func (j *joiner) probeOtherSeeds() {
+	if j.role != Member || j.members == 0 || j.members >= smallOverlay {
+		return
+	}
+	others := slices.DeleteFunc(j.otherSeeds(), func(c *contact) bool { return c.isDown() || c.is(visitor) || j.isNeighbor(c) })
+	for _, c := range others.upTo(maxCommonSeeds) {
+		j.do(Tell{&env.Stranger{Peer: c.id}})
 	}
 }
 
