@@ -393,18 +393,14 @@ func TestPeersWithoutTheSecretSpoilNoMiss(t *testing.T) {
 		t.Run(fmt.Sprint(members), func(t *testing.T) {
 			inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
 				all := routingOverlay(t, net, members, tapestry.WithSecret(tapestry.NewSecret()))
-				strangers := net.Hosts(16)
-				for i, h := range strangers {
-					if i%3 == 0 {
-						newRouting(t, h, tapestry.WithSecret(tapestry.NewSecret()))
-					} else {
-						newRouting(t, h)
-					}
+				var strangers []host.Host
+				for _, open := range routingOverlay(t, net, 4) {
+					private := newRouting(t, net.Host(), tapestry.WithSecret(tapestry.NewSecret()))
+					strangers = append(strangers, open.Host(), private.Host())
 				}
-				dialInTurn(t, all[0], strangers, 800*time.Millisecond)
-				pass(time.Second)
-				checkMissingValues(t, all[0], 1, 8*time.Second) // The first strangers may have the secret.
-				checkMissingValues(t, all[0], 3, quickly)
+				dialInTurn(t, all[0], strangers, 400*time.Millisecond)
+				pass(5 * time.Millisecond)
+				checkMissingValues(t, all[0], 4, quickly/2)
 			})
 		})
 	}

@@ -129,7 +129,9 @@ func (m *Member) onRouterProbed(e env.Env, v *env.Verdict, use wire.Use) {
 		if m.tables.Phase == surrogate.Joining && m.tables.Map.Len() > 0 {
 			m.becomeClient(e)
 		} else if m.tables.Map.Has(v.Peer) && m.tables.Map.Len() == routers {
-			m.exchanger.sendRow(e, v.Peer, rowToSend{}) // The routers may not know each other.
+			// The routers may not know each other. The new one may have restarted, and lack the last row.
+			delete(m.exchanger.digests, v.Peer)
+			m.exchanger.sendRow(e, v.Peer, rowToSend{})
 		}
 	case m.routers.accepts(v.RTT):
 		m.candidates.probe(e, v.Peer, wire.Use_USE_SOLE)

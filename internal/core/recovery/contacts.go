@@ -85,6 +85,7 @@ type contact struct {
 
 	seenAt, usableAt mono.Time // of a visitor or a guess
 	visit
+	metUntil mono.Time // see endVisit; 0 once it is known that it cannot join
 }
 
 func (c *contact) is(k kinds) bool { return c.kinds&k != 0 }
@@ -199,7 +200,7 @@ func (t *contacts) prune(now mono.Time) {
 		if c.status != Up && now.Sub(c.seenAt) >= strangerTTL {
 			c.kinds &^= visitor | guess
 		}
-		return c.kinds == 0 && !c.isLost() && !c.connecting && !c.searching
+		return c.kinds == 0 && !c.isLost() && !c.connecting && !c.searching && now >= c.metUntil
 	})
 }
 

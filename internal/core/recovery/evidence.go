@@ -11,11 +11,15 @@ import (
 
 // Standing describes how the node has come into its overlay. It is current after every event.
 func (m *Machine) Standing() absence.Standing {
+	metUntil := m.joiner.metUntil
+	for _, c := range m.contacts {
+		metUntil = max(metUntil, c.metUntil)
+	}
 	return absence.Standing{
 		Interim: m.IsCutOff(), InterimAt: m.outage.cutOffAt,
 		Dialing: len(m.restart.missing) > 0, DialingAt: m.restart.missingAt,
 		NoSeed: m.seeds.noneReached(), NewSeed: m.seeds.isNewSeed, Standalone: m.isStandalone(),
-		Meeting: slices.ContainsFunc(m.contacts, m.joiner.isOutsider), MetUntil: m.joiner.metUntil,
+		Meeting: slices.ContainsFunc(m.contacts, m.joiner.isOutsider), MetUntil: metUntil,
 	}
 }
 

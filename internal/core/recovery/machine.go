@@ -309,14 +309,14 @@ type Fault struct {
 // OnFault reports that a link to a node could not be opened, or has broken.
 func (m *Machine) OnFault(now mono.Time, id idspace.ID, f Fault) {
 	m.now = now
-	if f.Lasting {
-		m.joiner.distrustUntil = now.Add(distrustTTL)
-	}
 	c := m.contacts.find(id)
 	if c == nil {
 		return
 	}
 	c.status = f.Status
+	if f.Lasting {
+		c.metUntil = 0
+	}
 	if !c.rejects || f.Rejects {
 		c.reason = f.Reason
 	}

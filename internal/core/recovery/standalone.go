@@ -65,12 +65,11 @@ func (j *joiner) isOutsider(c *contact) bool {
 		return false
 	}
 	role, _ := j.peers.Role(c.id)
-	mayJoin := !j.cfg.Private || j.peers.Admitted(c.id) || (c.chosen && j.now >= j.distrustUntil)
-	isExpected := c.chosen || j.now.Sub(j.joinedAt) < absence.FoundingTime
+	isExpected := j.now.Sub(j.joinedAt) < absence.FoundingTime && (!j.cfg.Private || j.peers.Admitted(c.id))
 	if j.role == Client { // It has a second router in a moment, if its overlay has a second member.
-		isExpected = c.chosen && j.members == 1
+		return c.chosen && j.members == 1 && role == Member && !j.isNeighbor(c)
 	}
-	return mayJoin && isExpected && role == Member && !j.isNeighbor(c)
+	return (c.chosen || isExpected) && role == Member && !j.isNeighbor(c)
 }
 
 func (j *joiner) isNeighbor(c *contact) bool { return slices.Contains(j.peers.Neighbors(), c.id) }
@@ -164,7 +163,7 @@ func (j *joiner) pollVisitors() {
 func (j *joiner) endVisit(c *contact, bringsData bool) {
 	c.kinds &^= visitor
 	if bringsData {
-		j.metUntil = max(j.metUntil, j.now.Add(absence.HandOverTime+j.now.Sub(cmp.Or(c.helloAt, j.now))))
+		c.metUntil = max(c.metUntil, j.now.Add(absence.HandOverTime+j.now.Sub(cmp.Or(c.helloAt, j.now))))
 	}
 }
 
