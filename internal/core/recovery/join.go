@@ -266,7 +266,7 @@ func (j *joiner) usable() contacts {
 			all = append(all, c)
 		}
 	}
-	return j.withoutClients(all)
+	return j.withoutClients(j.withoutStrangers(all))
 }
 
 // expectsVisitors reports whether the node may join through a member that it has not chosen. In an

@@ -283,7 +283,7 @@ func (m *Machine) OnPeer(now mono.Time, id idspace.ID, conn Connection) bool {
 		return false
 	}
 	c := m.contacts.addVisitor(now, id, conn.ByProgram)
-	c.status = Up
+	c.status, c.replies = Up, conn.Replies
 	switch {
 	case isOpen && conn.Outbound:
 		c.usableAt = now

@@ -43,6 +43,7 @@ type meetings struct {
 type visit struct {
 	chosen   bool      // the program has dialed it, or the node joins through it
 	outsider bool      // it has been one; see isOutsider
+	replies  bool      // see Connection.Replies
 	helloAt  mono.Time // when the node sent it a hello, or 0
 }
 
@@ -73,6 +74,19 @@ func (j *joiner) isOutsider(c *contact) bool {
 }
 
 func (j *joiner) isNeighbor(c *contact) bool { return slices.Contains(j.peers.Neighbors(), c.id) }
+
+// withoutStrangers removes the visitors that a private node has yet to admit, if it can join through
+// a member. The core tries the newest contact first, and loses seconds on each that lacks the secret.
+func (j *joiner) withoutStrangers(all contacts) contacts {
+	isMember := func(c *contact) bool {
+		role, _ := j.peers.Role(c.id)
+		return c.status == Up && role == Member && j.peers.Admitted(c.id) && !c.isAsking(j.now)
+	}
+	if !j.isStandalone() || !j.cfg.Private || all.first(isMember) == nil {
+		return all
+	}
+	return slices.DeleteFunc(all, func(c *contact) bool { return c.kinds&^dialed == visitor && !j.peers.Admitted(c.id) })
+}
 
 // rejoinWait returns how long the node stays out of its own overlay for peers that are connected.
 // Any stranger can be one, so it waits longer only for those that it has admitted.
@@ -153,7 +167,9 @@ func (j *joiner) pollVisitors() {
 			return
 		default:
 			j.do(Tell{&env.Stranger{Peer: c.id}})
-			j.endVisit(c, isOutsider)
+			// A peer that has the secret replies to a hello, or asks to join.
+			ignoresHello := c.replies && c.helloAt != 0 && j.now.Sub(c.helloAt) >= HelloTimeout
+			j.endVisit(c, isOutsider && !(ignoresHello && j.cfg.Private && !j.peers.Admitted(c.id)))
 		}
 	}
 }
