@@ -22,8 +22,8 @@ const (
 	routers = 2
 	// maxRouterProbes limits a client's concurrent probes, each of which needs a new connection.
 	maxRouterProbes = 3
-	// candidatesDelay is how long a new client waits for its router's candidates before it turns to the
-	// other seeds, in addition to the round trips.
+	// candidatesDelay is how long a new client waits for its router's candidates before it turns
+	// to the other seeds, in addition to the round trips.
 	candidatesDelay = 100 * time.Millisecond
 )
 
@@ -83,7 +83,8 @@ func (m *Member) becomeClient(e env.Env) {
 
 // findRouters looks for routers if this client has too few, or has joined recently and may find
 // closer ones. It probes nodes that it already knows and asks one router for more nodes. If it has
-// no router to ask, or that knows no other member, it probes the seeds, which may not know each other.
+// no router to ask, or that knows no other member, it probes the seeds, which may not know each
+// other.
 //
 // A client without routers is unreachable and has probably lost its own connectivity. Such a client
 // therefore searches more often, and also retries the nodes that it had found dead.

@@ -32,8 +32,8 @@ func (m *Machine) OnDialed(id idspace.ID) bool {
 	return true
 }
 
-// distrustTTL is how long after a refusal further ones by unknown peers cause no doubt. A program may
-// dial such peers all the time, for its other protocols.
+// distrustTTL is how long after a refusal further ones by unknown peers cause no doubt. A program
+// may dial such peers all the time, for its other protocols.
 const distrustTTL = time.Minute
 
 // OnDialRefused is like OnDialed for a peer that has closed the connection before it has listed its

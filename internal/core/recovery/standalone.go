@@ -75,8 +75,9 @@ func (j *joiner) isOutsider(c *contact) bool {
 
 func (j *joiner) isNeighbor(c *contact) bool { return slices.Contains(j.peers.Neighbors(), c.id) }
 
-// withoutStrangers removes the visitors that a private node has yet to admit, if it can join through
-// a member. The core tries the newest contact first, and loses seconds on each that lacks the secret.
+// withoutStrangers removes the visitors that a private node has yet to admit, if it can join
+// through a member. The core tries the newest contact first, and loses seconds on each that lacks
+// the secret.
 func (j *joiner) withoutStrangers(all contacts) contacts {
 	isMember := func(c *contact) bool {
 		role, _ := j.peers.Role(c.id)

@@ -25,8 +25,8 @@ const (
 // ErrProbeRate means that a probe has sent nothing, so it says nothing about its address.
 var ErrProbeRate = errors.New("rate limit exceeded: too many handshakes with that IP address have failed")
 
-// A failureRate limits the rate of failed handshakes per subnet. It is safe for concurrent use. A nil
-// failureRate has no limit.
+// A failureRate limits the rate of failed handshakes per subnet. It is safe for concurrent use. A
+// nil failureRate has no limit.
 type failureRate struct {
 	mu     sync.Mutex
 	fullAt lru.Cache[netip.Prefix, time.Time] // when a subnet has its whole burst again
