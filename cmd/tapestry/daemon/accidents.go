@@ -33,22 +33,61 @@ func emptyAndOpen(cfg config.Config, hasSecret bool) []string {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(cfg.EmptyRestrictions), func(source string) bool {
-		return !table.Get(keyOfSource(source)).Is(setting.Admits)
+		return !admits(keyOfSource(source))
 	})
+}
+
+// A lastRun is what the state directory reveals about the access that the last run has given.
+type lastRun struct {
+	restrictions     []string // the keys of those in effect
+	wasOpen          bool     // the overlay is known to have admitted any node
+	hadEmptySettings bool     // release 0.8.0 has run with an open overlay and an empty setting
+}
+
+// lastRun interprets the record that was read from dir.
+func (r restrictionRecord) lastRun(dir string) (last lastRun) {
+	for key := range r.values { // unordered: the result is a set
+		if !slices.Contains(r.inactive, key) {
+			last.restrictions = append(last.restrictions, key)
+		}
+	}
+	last.wasOpen = r.unreadable == nil && state.HasRun(dir) && !slices.ContainsFunc(last.restrictions, admits)
+	last.hadEmptySettings = len(r.emptySettings) > 0
+	return last
+}
+
+// admits reports whether the setting with a key makes the overlay private.
+func admits(key string) bool { return table.Get(key).Is(setting.Admits) }
+
+// An emptySetting is a setting that restricts access, and that a start has set to nothing.
+type emptySetting struct {
+	key        string
+	leavesOpen bool // with a value, it would make the overlay private, which nothing else does
+	isDeclared bool // the start sets private, so it is meant to have a secret or none
+}
+
+// widens reports whether the start may admit somebody whom the last run did not, although no setting
+// says so.
+func (e emptySetting) widens(last lastRun) bool {
+	if !e.leavesOpen || last.wasOpen {
+		return false
+	}
+	return slices.Contains(last.restrictions, e.key) || !(e.isDeclared || last.hadEmptySettings)
 }
 
 // checkAccidents refuses a start only if it would admit somebody whom the last run did not, and no
 // setting says so.
 func (p *plan) checkAccidents() error {
 	record := readRestrictionRecord(p.cfg.State)
-	for _, source := range emptyAndOpen(p.cfg, p.private.Secrets != nil) {
-		wasInEffect := record.wasInEffect(keyOfSource(source))
-		isIntended := p.cfg.IsSet("private") || len(record.usual[emptyKey]) > 0
-		if record.wasOpen(p.cfg.State) || (isIntended && !wasInEffect) {
+	last := record.lastRun(p.cfg.State)
+	opening := emptyAndOpen(p.cfg, p.private.Secrets != nil)
+	for _, source := range p.cfg.EmptyRestrictions {
+		empty := emptySetting{key: keyOfSource(source), leavesOpen: slices.Contains(opening, source), isDeclared: p.cfg.IsSet("private")}
+		if !empty.widens(last) {
 			continue
 		}
 		advice := "remove it"
-		if !wasInEffect { // Hosts with such a restriction have no need for private.
+		if !slices.Contains(last.restrictions, empty.key) { // Hosts with such a restriction have no need for private.
 			advice += ", or set private to false"
 		}
 		return fmt.Errorf("%w: %s is empty, so the overlay would be open to anyone who can reach it: "+
@@ -69,26 +108,13 @@ func confirms(q control.ReloadRequest, key string) bool {
 	return q.ConfirmAccess && (q.Restriction == "" || q.Restriction == key)
 }
 
-// wasOpen reports whether the last run in dir has admitted any node.
-func (r restrictionRecord) wasOpen(dir string) bool {
-	return r.unreadable == nil && state.HasRun(dir) && !slices.ContainsFunc(table.With(setting.Admits), r.wasInEffect)
-}
-
-// wasInEffect reports whether the last run had a restriction.
-func (r restrictionRecord) wasInEffect(key string) bool {
-	return len(r.usual[key]) > 0 && !slices.Contains(r.usual[droppedKey], key)
-}
-
 // fileOf returns the config file that has held a restriction, or "".
 func (r restrictionRecord) fileOf(dir, key string) string {
-	paths := r.usual[fileKeyPrefix+key]
-	switch {
-	case len(paths) == 0:
-		return ""
-	case filepath.IsAbs(paths[0]):
-		return paths[0]
+	path := r.files[key]
+	if path == "" || filepath.IsAbs(path) {
+		return path
 	}
-	return filepath.Join(dir, paths[0])
+	return filepath.Join(dir, path)
 }
 
 // recordedPath returns the path of the config file for the record. One in the state directory is

@@ -294,3 +294,26 @@ func TestDeletedStateIsNamedAndRestored(t *testing.T) {
 		t.Error("the restart has lost the identity or the secret")
 	}
 }
+
+func TestEmptySettingWidens(t *testing.T) {
+	listed := lastRun{restrictions: []string{"allow_file"}}
+	for _, c := range []struct {
+		name  string
+		last  lastRun
+		empty emptySetting
+		want  bool
+	}{
+		{"first start", lastRun{}, emptySetting{key: "join", leavesOpen: true}, true},
+		{"first start, declared open", lastRun{}, emptySetting{key: "join", leavesOpen: true, isDeclared: true}, false},
+		{"first start, private by other means", lastRun{}, emptySetting{key: "join"}, false},
+		{"open before", lastRun{wasOpen: true}, emptySetting{key: "join", leavesOpen: true}, false},
+		{"list emptied", listed, emptySetting{key: "allow_file", leavesOpen: true}, true},
+		{"list emptied, declared open", listed, emptySetting{key: "allow_file", leavesOpen: true, isDeclared: true}, true},
+		{"list removed, token empty", listed, emptySetting{key: "join", leavesOpen: true}, true},
+		{"list removed, token empty, declared open", listed, emptySetting{key: "join", leavesOpen: true, isDeclared: true}, false},
+	} {
+		if got := c.empty.widens(c.last); got != c.want {
+			t.Errorf("%s: got %t", c.name, got)
+		}
+	}
+}

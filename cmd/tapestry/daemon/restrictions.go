@@ -114,88 +114,6 @@ func pathValues(path string) []string {
 	return []string{path}
 }
 
-// Further keys of the record, which older releases keep but ignore.
-const (
-	// fileKeyPrefix, followed by the key of a restriction, has the config file that holds it.
-	fileKeyPrefix = "file of "
-	// droppedKey has the keys of the restrictions that are recorded, but not in effect.
-	droppedKey = "not in effect"
-	// servedKey has the keys of the settings with the trait Serves that flags or variables have set.
-	servedKey = "serving"
-	// emptyKey has the empty settings of an open run of release 0.8.0.
-	emptyKey = "empty settings"
-)
-
-// A restrictionRecord holds the restrictions that the daemon has had, until the operator confirms
-// their removal. It is immutable.
-type restrictionRecord struct {
-	usual      state.Restrictions
-	dropped    []restriction // the usual ones that are not in effect
-	unreadable error         // why usual is unknown
-}
-
-func readRestrictionRecord(dir string) (r restrictionRecord) {
-	r.usual, r.unreadable = state.ReadRestrictions(dir)
-	return r
-}
-
-// with returns the record of a daemon that runs with cfg. Any restriction replaces a record that is
-// unreadable.
-func (r restrictionRecord) with(cfg config.Config) restrictionRecord {
-	next := restrictionRecord{usual: state.Restrictions{}, unreadable: r.unreadable}
-	maps.Copy(next.usual, r.usual)
-	maps.DeleteFunc(next.usual, func(key string, _ []string) bool { return strings.HasPrefix(key, fileKeyPrefix) })
-	delete(next.usual, emptyKey)
-	for _, s := range restrictionsOf(cfg, r.pinnedServices()...) {
-		if len(s.values) > 0 && s.isFromFile(cfg) {
-			next.usual[fileKeyPrefix+s.key] = []string{recordedPath(cfg)}
-		}
-		switch {
-		case !s.applies:
-		case len(s.values) > 0:
-			next.usual[s.key] = s.values
-			next.unreadable = nil
-		case len(r.usual[s.key]) > 0:
-			next.dropped = append(next.dropped, s)
-		}
-	}
-	if next.unreadable == nil {
-		next.usual[droppedKey] = append([]string{}, next.droppedKeys()...)
-	}
-	return next
-}
-
-func (r restrictionRecord) pinnedServices() (names []string) {
-	for key := range r.usual { // unordered: pinRestrictions sorts
-		if name, ok := strings.CutPrefix(key, "connect "); ok {
-			names = append(names, strings.TrimSuffix(name, " peer"))
-		}
-	}
-	return names
-}
-
-// confirmed returns the record without the dropped restrictions that q confirms, and their keys.
-func (r restrictionRecord) confirmed(q control.ReloadRequest) (next restrictionRecord, keys []string) {
-	next.usual = maps.Clone(r.usual)
-	for _, s := range r.dropped {
-		if confirms(q, s.key) {
-			delete(next.usual, s.key)
-			keys = append(keys, s.key)
-		} else {
-			next.dropped = append(next.dropped, s)
-		}
-	}
-	next.usual[droppedKey] = append([]string{}, next.droppedKeys()...)
-	return next, keys
-}
-
-func (r restrictionRecord) droppedKeys() (keys []string) {
-	for _, s := range r.dropped {
-		keys = append(keys, s.key)
-	}
-	return keys
-}
-
 // confirmCommand returns the command that confirms the removal of one restriction.
 func confirmCommand(key string) string {
 	if strings.Contains(key, " ") {
@@ -221,7 +139,7 @@ func (r restrictionRecord) conditions(access control.Access) (all []health.Condi
 	for _, s := range r.dropped {
 		key, _, _ := strings.Cut(s.key, " ")
 		flag := " --" + setting.Flag(key) + " "
-		warn(s.key, fmt.Sprintf("a restriction is missing, so %s: the daemon used to run with%s", s.effect, flag+strings.Join(r.usual[s.key], flag)))
+		warn(s.key, fmt.Sprintf("a restriction is missing, so %s: the daemon used to run with%s", s.effect, flag+strings.Join(r.values[s.key], flag)))
 	}
 	return all
 }
@@ -230,17 +148,15 @@ func (r restrictionRecord) conditions(access control.Access) (all []health.Condi
 func (g *guard) openRestrictions(onWidened func([]health.Condition) error) error {
 	saved := readRestrictionRecord(g.cfg.State)
 	next := saved.with(*g.cfg)
-	var serving []string
+	next.serving = nil
 	for _, key := range table.With(setting.Serves) {
-		switch isOn := len(table.Strings(g.cfg, key)) > 0; {
+		isOn := len(table.Strings(g.cfg, key)) > 0
+		switch {
 		case isOn && !g.cfg.IsFromFile(key):
-			serving = append(serving, key)
-		case !isOn && slices.Contains(saved.usual[servedKey], key):
+			next.serving = append(next.serving, key)
+		case !isOn && slices.Contains(saved.serving, key):
 			g.log.Warn("the last run had --" + setting.Flag(key) + ", and this one does not: if programs need it, add " + key + " to " + g.cfg.File)
 		}
-	}
-	if delete(next.usual, servedKey); serving != nil && next.unreadable == nil {
-		next.usual[servedKey] = serving
 	}
 	if warnings := next.conditions(g.access); len(warnings) > 0 && onWidened != nil {
 		if err := onWidened(warnings); err != nil {
@@ -277,16 +193,15 @@ func (g *guard) confirmAccess(q control.ReloadRequest) []string {
 // that fails.
 func (g *guard) setRestrictions(next restrictionRecord) {
 	former := g.restrictions.Swap(&next)
-	repaired := former.unreadable != nil && next.unreadable == nil
-	if !repaired && maps.EqualFunc(former.usual, next.usual, slices.Equal) {
+	if !next.replaces(*former) {
 		return
 	}
 	err := g.writes.writeOrRetry("the record of access restrictions", func() error {
 		g.reloadMu.Lock()
 		defer g.reloadMu.Unlock()
-		usual := g.restrictions.Load().usual
-		err := state.SaveRestrictions(g.cfg.State, usual)
-		if hasRestrictions := len(usual) > 1+min(len(usual[servedKey]), 1); atomicfile.DiskUnwritable(err) && !hasRestrictions {
+		record := g.restrictions.Load()
+		err := state.SaveRestrictions(g.cfg.State, record.encode())
+		if atomicfile.DiskUnwritable(err) && len(record.values)+len(record.files) == 0 {
 			_ = os.Remove(state.RestrictionsPath(g.cfg.State)) // A confirmation then holds without space.
 		}
 		return err

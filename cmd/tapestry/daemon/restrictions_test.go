@@ -1,10 +1,12 @@
 package daemon
 
 import (
+	"reflect"
 	"slices"
 	"testing"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
 // expectWidened starts a daemon with the settings in text, expects warnings of the given subjects
@@ -80,6 +82,19 @@ func TestDroppedAllowListOfService(t *testing.T) {
 		saveConfig(t, c.text)
 		if reply := must(d.api().Reload(t.Context(), control.ReloadRequest{})); !slices.Equal(reply.Dropped, c.want) {
 			t.Errorf("%q: a reload has dropped %q, want %q", c.text, reply.Dropped, c.want)
+		}
+	}
+}
+
+// Older releases read the file, and their keys must survive.
+func TestRecordKeepsItsFormat(t *testing.T) {
+	for _, file := range []state.Restrictions{
+		{},
+		{"allow_file": {"/peers"}, "file of allow_file": {"config.yaml"}, "empty settings": {}},
+		{"operator": {"a", "b"}, "expose db allow": {"c"}, "not in effect": {"operator"}, "serving": {"mirror"}, "unknown": {"d"}},
+	} {
+		if got := decodeRestrictions(file).encode(); !reflect.DeepEqual(got, file) {
+			t.Errorf("got %q, want %q", got, file)
 		}
 	}
 }
