@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -37,68 +38,107 @@ func emptyAndOpen(cfg config.Config, hasSecret bool) []string {
 	})
 }
 
-// A lastRun is what the state directory reveals about the access that the last run has given.
-type lastRun struct {
-	restrictions     []string // the keys of those in effect
-	wasOpen          bool     // the overlay is known to have admitted any node
-	hadEmptySettings bool     // release 0.8.0 has run with an open overlay and an empty setting
-}
-
-// lastRun interprets the record that was read from dir.
-func (r restrictionRecord) lastRun(dir string) (last lastRun) {
-	for key := range r.values { // unordered: the result is a set
-		if !slices.Contains(r.inactive, key) {
-			last.restrictions = append(last.restrictions, key)
-		}
-	}
-	last.wasOpen = r.unreadable == nil && state.HasRun(dir) && !slices.ContainsFunc(last.restrictions, admits)
-	last.hadEmptySettings = len(r.emptySettings) > 0
-	return last
-}
-
 // admits reports whether the setting with a key makes the overlay private.
 func admits(key string) bool { return table.Get(key).Is(setting.Admits) }
 
+// secretSettings are the settings that give a daemon its secret.
+var secretSettings = []string{"private", "join", "join_file", "secret_file"}
+
+// A lastRun is what the state directory reveals about the access that the last run has given.
+type lastRun struct {
+	restrictions []string // the keys of those that were in effect
+	presumed     []string // the keys of those that may have been, because the record does not say
+	wasOpen      bool     // the overlay admitted any node
+}
+
+// lastRun interprets a record from the file. hasRun and hasHadSecret describe its directory.
+func (r restrictionRecord) lastRun(hasRun, hasHadSecret bool) (last lastRun) {
+	if len(r.emptySettings) > 0 {
+		return lastRun{wasOpen: true}
+	}
+	isExact := r.inactive != nil && r.emptySettings == nil // Release 0.8.0 leaves inactive outdated.
+	keys := slices.Sorted(maps.Keys(r.values))
+	if r.requiresSecret {
+		keys = append(keys, secretKey)
+	}
+	if isExact {
+		last.restrictions = slices.DeleteFunc(keys, func(key string) bool { return slices.Contains(r.inactive, key) })
+	} else {
+		last.presumed = keys
+	}
+	deniesSecret := isExact && slices.Contains(r.inactive, secretKey)
+	if hasHadSecret && !r.requiresSecret && !deniesSecret { // Releases up to 0.9.0 do not record a secret.
+		last.presumed = append(last.presumed, secretKey)
+	}
+	closesOverlay := func(key string) bool { return key == secretKey || admits(key) }
+	isKnown := r.unreadable == nil && (hasRun || isExact)
+	last.wasOpen = isKnown && !slices.ContainsFunc(slices.Concat(last.restrictions, last.presumed), closesOverlay)
+	return last
+}
+
 // An emptySetting is a setting that restricts access, and that a start has set to nothing.
 type emptySetting struct {
-	key        string
-	leavesOpen bool // with a value, it would make the overlay private, which nothing else does
-	isDeclared bool // the start sets private, so it is meant to have a secret or none
+	key        string // of the restriction that the start therefore lacks
+	leavesOpen bool   // with a value, it would make the overlay private, which nothing else does
+	isDeclared bool   // the start sets private, so it is meant to have a secret or none
 }
 
 // widens reports whether the start may admit somebody whom the last run did not, although no setting
 // says so.
 func (e emptySetting) widens(last lastRun) bool {
-	if !e.leavesOpen || last.wasOpen {
+	switch {
+	case e.key == secretKey && e.isDeclared:
+		return false
+	case slices.Contains(last.restrictions, e.key):
+		return true
+	case !e.leavesOpen || last.wasOpen:
 		return false
 	}
-	return slices.Contains(last.restrictions, e.key) || !(e.isDeclared || last.hadEmptySettings)
+	return !e.isDeclared || slices.Contains(last.presumed, e.key)
 }
 
 // checkAccidents refuses a start only if it would admit somebody whom the last run did not, and no
 // setting says so.
 func (p *plan) checkAccidents() error {
 	record := readRestrictionRecord(p.cfg.State)
-	last := record.lastRun(p.cfg.State)
-	opening := emptyAndOpen(p.cfg, p.private.Secrets != nil)
-	for _, source := range p.cfg.EmptyRestrictions {
-		empty := emptySetting{key: keyOfSource(source), leavesOpen: slices.Contains(opening, source), isDeclared: p.cfg.IsSet("private")}
-		if !empty.widens(last) {
-			continue
-		}
-		advice := "remove it"
-		if !slices.Contains(last.restrictions, empty.key) { // Hosts with such a restriction have no need for private.
-			advice += ", or set private to false"
-		}
-		return fmt.Errorf("%w: %s is empty, so the overlay would be open to anyone who can reach it: "+
-			"give it a value; if the overlay is meant to be open, %s", tapestry.ErrOption, source, advice)
+	lacking := slices.DeleteFunc(restrictionsOf(p.cfg, record.pinnedServices()...), func(s restriction) bool { return !s.applies || len(s.values) > 0 })
+	if p.private.Secrets == nil {
+		lacking = append(lacking, restriction{key: secretKey, effect: "nodes need no secret"})
 	}
-	for _, s := range record.with(p.cfg).dropped {
+	last := record.lastRun(state.HasRun(p.cfg.State), state.HasHadSecret(p.cfg.State))
+	for _, s := range lacking {
+		if err := p.checkEmptySettings(s, last); err != nil {
+			return err
+		}
 		file := record.fileOf(p.cfg.State, s.key)
 		if fault := faultOf(file); fault != "" && !confirms(p.running.reload, s.key) {
 			return fmt.Errorf("%w: %s is %s, and held the restriction %q, without which %s: restore the file. "+
 				"If the change is intended, replace it with a file that has a comment, such as \"# no settings\"", tapestry.ErrOption, file, fault, s.key, s.effect)
 		}
+	}
+	return nil
+}
+
+// checkEmptySettings returns an error if the start lacks s by the accident of an empty setting.
+func (p *plan) checkEmptySettings(s restriction, last lastRun) error {
+	opening := emptyAndOpen(p.cfg, p.private.Secrets != nil)
+	for _, source := range p.cfg.EmptyRestrictions {
+		empty := emptySetting{key: keyOfSource(source), leavesOpen: slices.Contains(opening, source), isDeclared: p.cfg.IsSet("private")}
+		if slices.Contains(secretSettings, empty.key) {
+			empty.key = secretKey
+		}
+		if empty.key != s.key || !empty.widens(last) {
+			continue
+		}
+		effect, advice := s.effect+", unlike in the last run", "if that is intended, remove it"
+		if empty.leavesOpen {
+			effect, advice = "the overlay would be open to anyone who can reach it", "if the overlay is meant to be open, remove it"
+		}
+		empty.isDeclared = true
+		if !empty.widens(last) {
+			advice += ", or set private to false"
+		}
+		return fmt.Errorf("%w: %s is empty, so %s: give it a value; %s", tapestry.ErrOption, source, effect, advice)
 	}
 	return nil
 }

@@ -296,24 +296,108 @@ func TestDeletedStateIsNamedAndRestored(t *testing.T) {
 }
 
 func TestEmptySettingWidens(t *testing.T) {
-	listed := lastRun{restrictions: []string{"allow_file"}}
+	type file = state.Restrictions
+	const list, inactive, of080 = "allow_file", "not in effect", "empty settings"
+	path, none := []string{"/peers"}, []string{}
+	token, listBeside := emptySetting{key: secretKey, leavesOpen: true}, emptySetting{key: list}
+	onlyList := emptySetting{key: list, leavesOpen: true}
+	declared := func(e emptySetting) emptySetting {
+		e.isDeclared = true
+		return e
+	}
 	for _, c := range []struct {
-		name  string
-		last  lastRun
-		empty emptySetting
-		want  bool
+		name         string
+		record       file // nil before the first start
+		hasHadSecret bool
+		empty        emptySetting
+		want         bool
 	}{
-		{"first start", lastRun{}, emptySetting{key: "join", leavesOpen: true}, true},
-		{"first start, declared open", lastRun{}, emptySetting{key: "join", leavesOpen: true, isDeclared: true}, false},
-		{"first start, private by other means", lastRun{}, emptySetting{key: "join"}, false},
-		{"open before", lastRun{wasOpen: true}, emptySetting{key: "join", leavesOpen: true}, false},
-		{"list emptied", listed, emptySetting{key: "allow_file", leavesOpen: true}, true},
-		{"list emptied, declared open", listed, emptySetting{key: "allow_file", leavesOpen: true, isDeclared: true}, true},
-		{"list removed, token empty", listed, emptySetting{key: "join", leavesOpen: true}, true},
-		{"list removed, token empty, declared open", listed, emptySetting{key: "join", leavesOpen: true, isDeclared: true}, false},
+		{"first start", nil, false, token, true},
+		{"first start, declared open", nil, false, declared(token), false},
+		{"first start, private by other means", nil, false, listBeside, false},
+		{"open", file{inactive: {secretKey}}, false, token, false},
+		{"open, private earlier", file{inactive: {secretKey, list}, list: path}, true, onlyList, false},
+		{"secret", file{inactive: none, secretKey: {"required"}}, false, token, true},
+		{"secret, declared open", file{inactive: none, secretKey: {"required"}}, true, declared(token), false},
+		{"secret, and a list remains", file{inactive: none, secretKey: {"required"}, list: path}, true, emptySetting{key: secretKey}, true},
+		{"list", file{inactive: {secretKey}, list: path}, false, onlyList, true},
+		{"list, declared open", file{inactive: {secretKey}, list: path}, false, declared(onlyList), true},
+		{"list, and a secret remains", file{inactive: none, secretKey: {"required"}, list: path}, true, listBeside, true},
+		{"list removed, token empty", file{inactive: {secretKey}, list: path}, false, token, true},
+		{"list removed, token empty, declared open", file{inactive: {secretKey}, list: path}, false, declared(token), false},
+		{"0.9.0, open", file{inactive: none}, false, token, false},
+		{"0.9.0, perhaps with a secret", file{inactive: none}, true, token, true},
+		{"0.9.0, perhaps with a secret, and a list remains", file{inactive: none, list: path}, true, emptySetting{key: secretKey}, false},
+		{"0.8.0, open", file{of080: none}, false, token, false},
+		{"0.8.0, open with an empty setting", file{of080: {"join"}, list: path}, true, onlyList, false},
+		{"0.8.0 after a run without the list", file{of080: none, inactive: {list}, list: path}, false, declared(onlyList), true},
+		{"0.8.0 after a run without a secret", file{of080: none, inactive: {secretKey}}, true, token, true},
+		{"0.8.0, perhaps with the list, and a secret remains", file{of080: none, list: path}, true, listBeside, false},
+		{"no record, open", file{}, false, token, false},
 	} {
-		if got := c.empty.widens(c.last); got != c.want {
-			t.Errorf("%s: got %t", c.name, got)
+		last := decodeRestrictions(c.record).lastRun(c.record != nil, c.hasHadSecret)
+		if got := c.empty.widens(last); got != c.want {
+			t.Errorf("%s: got %t after %+v", c.name, got, last)
 		}
 	}
+}
+
+// The operator deletes the secret in order to join another overlay, or the daemon discards it with a
+// refused token.
+func TestDeletedSecretIsRemembered(t *testing.T) {
+	s := newSite(t, nil)
+	reset := func() {
+		s.write("private: true")
+		s.expectStart("private", "")
+		must(0, errors.Join(os.Remove("secret"), os.Remove(state.OverlayFile)))
+	}
+	reset()
+	must(0, os.Remove(config.FileName))
+	s.expectStart("the config file is lost", "refused")
+	s.write("join:")
+	s.expectStart("the token is empty", "refused")
+	saveFile(t, "restrictions.json", `{"not in effect": []}`)
+	s.expectStart("after release 0.9.0", "refused")
+	s.write("join:\nprivate: false")
+	s.expectStart("open on purpose", "access_setting_empty")
+	s.write("join:")
+	s.expectStart("as open as before", "access_setting_empty")
+	reset()
+	s.write("# no settings")
+	s.expectStart("the setting is removed", "")
+}
+
+func TestEmptySettingBesideOtherRestrictions(t *testing.T) {
+	for key, value := range map[string]string{"allow_file": "peers", "mirror_origin": "r.test"} {
+		s := newSite(t, map[string]any{"private": "true", "mirror": "127.0.0.1:0"})
+		saveFile(t, "peers", onePeer)
+		s.write(key + ": " + value)
+		s.expectStart(key, "")
+		s.write(key + ":")
+		s.expectStart(key+" is empty", "refused")
+		s.write("# no settings")
+		s.expectStart(key+" is removed", "access_widened")
+	}
+}
+
+func TestFailedStartIsNoRun(t *testing.T) {
+	s := newSite(t, nil)
+	saveFile(t, "peers", onePeer)
+	fail := func(text string) {
+		s.write(text)
+		locked := must(state.OpenStore(".", func(error) {}))
+		defer locked.Close()
+		if _, err := Start(must(s.load()), Options{Log: slog.New(slog.DiscardHandler)}); !errors.Is(err, tapestry.ErrDatastore) {
+			t.Fatalf("a start with a locked datastore: %v", err)
+		}
+	}
+	s.expectStart("open", "")
+	fail("allow_file: peers")
+	s.write("allow_file:")
+	s.expectStart("as open as the last run", "access_setting_empty")
+	s.write("allow_file: peers")
+	s.expectStart("closed", "")
+	fail("# no settings")
+	s.write("allow_file:")
+	s.expectStart("more open than the last run", "refused")
 }

@@ -126,6 +126,7 @@ func Start(cfg config.Config, opts Options) (*Daemon, error) {
 		d.watchState, d.watchConfig, d.startWatcher,
 	} {
 		if err := step(); err != nil {
+			d.guard.restoreRestrictions()
 			return nil, errors.Join(err, d.Close())
 		}
 	}

@@ -27,6 +27,7 @@ type guard struct {
 	lists        atomic.Pointer[accessLists]
 	secrets      atomic.Pointer[secrets]
 	restrictions atomic.Pointer[restrictionRecord]
+	lastRecord   *restrictionRecord       // of the last run; nil if it is unknown
 	strayFiles   atomic.Pointer[[]string] // a recent result of findStrayFiles, so that status needs no disk
 	secretCount  atomic.Int32             // len(private.Secrets), for readers that must not wait for a reload
 	certificate  string

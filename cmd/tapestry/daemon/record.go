@@ -17,11 +17,13 @@ type restrictionRecord struct {
 	files    map[string]string   // the config file that holds a restriction in this run; see recordedPath
 	inactive []string            // the keys of the restrictions that this run lacks; nil before release 0.9.0
 	serving  []string            // the settings with the trait Serves that flags or variables have set
+	// requiresSecret is apart from values, because the removal of a secret needs no confirmation.
+	requiresSecret bool
 	// emptySettings lists the empty settings that left the overlay open. Only release 0.8.0 sets it.
 	emptySettings []string
 
 	// These fields are not persisted.
-	dropped    []restriction // the restrictions of inactive; nil in a record from the file
+	dropped    []restriction // those of values that this run lacks; nil in a record from the file
 	unreadable error         // why the earlier restrictions are unknown
 }
 
@@ -32,6 +34,9 @@ const (
 	inactiveKey   = "not in effect"
 	servingKey    = "serving"
 	emptyKey      = "empty settings"
+	// secretKey is also the key of the secret as a restriction. A run without one lists it under
+	// inactiveKey, which release 0.9.0 overwrites, so that statement never outlasts its run.
+	secretKey = "secret"
 )
 
 // readRestrictionRecord returns the record of the last run in dir.
@@ -53,6 +58,8 @@ func decodeRestrictions(file state.Restrictions) restrictionRecord {
 			r.serving = values
 		case key == emptyKey:
 			r.emptySettings = values
+		case key == secretKey:
+			r.requiresSecret = true
 		case isFile && len(values) > 0:
 			r.files[held] = values[0]
 		case len(values) > 0:
@@ -66,6 +73,9 @@ func (r restrictionRecord) encode() state.Restrictions {
 	file := state.Restrictions{inactiveKey: r.inactive, servingKey: r.serving, emptyKey: r.emptySettings}
 	maps.DeleteFunc(file, func(_ string, values []string) bool { return values == nil })
 	maps.Copy(file, r.values)
+	if r.requiresSecret {
+		file[secretKey] = []string{"required"}
+	}
 	for key, path := range r.files { // unordered: the keys are independent
 		file[fileKeyPrefix+key] = []string{path}
 	}
@@ -93,7 +103,10 @@ func (r restrictionRecord) with(cfg config.Config) restrictionRecord {
 			next.dropped = append(next.dropped, s)
 		}
 	}
-	next.inactive = append([]string{}, next.droppedKeys()...)
+	if r.requiresSecret && slices.ContainsFunc(secretSettings, cfg.IsFromFile) {
+		next.files[secretKey] = recordedPath(cfg)
+	}
+	next.inactive = next.inactiveKeys()
 	return next
 }
 
@@ -120,13 +133,22 @@ func (r restrictionRecord) confirmed(q control.ReloadRequest) (next restrictionR
 			next.dropped = append(next.dropped, s)
 		}
 	}
-	next.inactive = append([]string{}, next.droppedKeys()...)
+	next.inactive = next.inactiveKeys()
 	return next, keys
 }
 
 func (r restrictionRecord) droppedKeys() (keys []string) {
 	for _, s := range r.dropped {
 		keys = append(keys, s.key)
+	}
+	return keys
+}
+
+// inactiveKeys never returns nil, which stands for an older release.
+func (r restrictionRecord) inactiveKeys() []string {
+	keys := append([]string{}, r.droppedKeys()...)
+	if !r.requiresSecret {
+		keys = append(keys, secretKey)
 	}
 	return keys
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
-// A restriction is a setting whose omission widens access. The secret is not among them, because a
-// daemon that has had one does not start without it.
+// A restriction is a setting whose omission widens access. The secret is not among those of
+// restrictionsOf, because the state directory supplies it until the operator deletes it there.
 type restriction struct {
 	key     string   // of the setting; for an option of a service, followed by a space and more
 	values  []string // empty if the setting is omitted
@@ -147,7 +147,9 @@ func (r restrictionRecord) conditions(access control.Access) (all []health.Condi
 // openRestrictions compares the restrictions of this start with the record, and updates it.
 func (g *guard) openRestrictions(onWidened func([]health.Condition) error) error {
 	saved := readRestrictionRecord(g.cfg.State)
-	next := saved.with(*g.cfg)
+	next := saved
+	next.requiresSecret = slices.Contains(g.access.By, "secret")
+	next = next.with(*g.cfg)
 	next.serving = nil
 	for _, key := range table.With(setting.Serves) {
 		isOn := len(table.Strings(g.cfg, key)) > 0
@@ -163,9 +165,20 @@ func (g *guard) openRestrictions(onWidened func([]health.Condition) error) error
 			return err
 		}
 	}
+	if saved.unreadable == nil && state.HasRun(g.cfg.State) {
+		g.lastRecord = &saved
+	}
 	g.restrictions.Store(&saved)
 	g.setRestrictions(next)
 	return nil
+}
+
+// restoreRestrictions undoes openRestrictions after a failed start, which does not count as a run.
+// The record of a first start stays, because a datastore without one implies an open run.
+func (g *guard) restoreRestrictions() {
+	if g.lastRecord != nil {
+		g.setRestrictions(*g.lastRecord)
+	}
 }
 
 // noteRestrictions records the restrictions that are in effect after a reload.
