@@ -125,7 +125,7 @@ func (s *Service) newRecord(q control.ShareRequest) (shareRecord, error) {
 	if err != nil {
 		return shareRecord{}, err
 	}
-	r := shareRecord{Dir: q.Dir, Resolved: resolved, Mounts: mountsOf(resolved), Shared: time.Now(), Exclude: slices.Clone(q.Exclude)}
+	r := shareRecord{Dir: q.Dir, Resolved: resolved, Mounts: parseMounts(readMountTable(), resolved), Shared: time.Now(), Exclude: slices.Clone(q.Exclude)}
 	for _, sh := range s.shares.all() {
 		if q.Reset || (sh.Dir != r.Dir && sh.Resolved != resolved) {
 			continue

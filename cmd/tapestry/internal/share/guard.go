@@ -14,12 +14,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 )
 
-// mountsOf returns the mount points above and in dir, or none if the system does not list them.
-func mountsOf(dir string) []string {
+// readMountTable returns the table of mounts, or "" if the system does not list them.
+func readMountTable() string {
 	table, _ := os.ReadFile("/proc/self/mounts")
-	return parseMounts(string(table), dir)
+	return string(table)
 }
 
+// parseMounts returns the mount points above and in dir.
 func parseMounts(table, dir string) (mounts []string) {
 	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
 	for line := range strings.Lines(table) {

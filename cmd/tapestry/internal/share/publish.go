@@ -22,6 +22,10 @@ import (
 // others from being published. Unchanged files are not hashed again. What was published from the
 // same paths is forgotten if it has been replaced or deleted, and suspended if it is unreadable.
 func (s *Service) Publish(ctx context.Context, q control.PublishRequest) (control.PublishReply, error) {
+	return s.publishPaths(ctx, q, readMountTable())
+}
+
+func (s *Service) publishPaths(ctx context.Context, q control.PublishRequest, mountTable string) (control.PublishReply, error) {
 	known := listing(s.index.Items())
 	items, unread, err := s.collect(ctx, osFS{}, q.Paths, hashCache{known})
 	old := listing(displaced(known, q.Paths, items))
@@ -42,7 +46,12 @@ func (s *Service) Publish(ctx context.Context, q control.PublishRequest) (contro
 	for _, item := range items {
 		current[item.Name] = true
 	}
-	isObsolete := func(f sharedFile) bool { return current[f.path] || isDeleted(f.path) }
+	if err := s.noteMounts(ctx, mountTable, q.Paths); err != nil {
+		s.cfg.Log.Warn("could not record the mount points of published files", "error", err)
+	}
+	isObsolete := func(f sharedFile) bool {
+		return current[f.path] || (isDeleted(f.path) && !s.isUnplugged(ctx, f.path, mountTable != ""))
+	}
 	if err := s.withdrawFormer(ctx, s.unneeded(s.itemsOf(old.files(), isObsolete))); err != nil {
 		s.cfg.Log.Warn("could not withdraw the former versions of published files; will retry", "error", err)
 	}

@@ -24,6 +24,7 @@ import (
 //	datastore  /daemon/NETWORK/files/GUID/HASH  a fileRecord; HASH is that of the file's path
 //	datastore  /daemon/NETWORK/suspended/GUID   the mark of an object that is not published
 //	datastore  /daemon/NETWORK/shares/HASH      a shareRecord; HASH is that of the folder's path
+//	datastore  /daemon/NETWORK/mounts/HASH      empty; HASH is that of a mount point's path
 //	disk       STATE/folders/HASH               the folder's manifest
 //	disk       STATE/folders/HASH.dir           the folder's path
 //
@@ -33,6 +34,7 @@ type store struct {
 	records  datastore.Batching
 	marks    datastore.Batching
 	shares   datastore.Batching
+	mounts   datastore.Batching
 	stateDir string
 }
 
@@ -71,6 +73,7 @@ func newStore(ds datastore.Batching, network, stateDir string) *store {
 		records:  namespace.Wrap(ds, datastore.NewKey("/daemon/"+network+"/files")),
 		marks:    namespace.Wrap(ds, datastore.NewKey("/daemon/"+network+"/suspended")),
 		shares:   namespace.Wrap(ds, datastore.NewKey("/daemon/"+network+"/shares")),
+		mounts:   namespace.Wrap(ds, datastore.NewKey("/daemon/"+network+"/mounts")),
 		stateDir: stateDir,
 	}
 }

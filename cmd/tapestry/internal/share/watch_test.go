@@ -58,6 +58,41 @@ func TestPublishKeepsFilesOfUnmountedDisk(t *testing.T) {
 	f.want("a", "b")
 }
 
+// The mount point disappears with its disk, unlike the files of a deleted directory.
+func TestPublishKeepsFilesOfUnpluggedDisk(t *testing.T) {
+	const root = "/dev/a / ext4 rw 0 0\n"
+	for _, listsMounts := range []bool{true, false} {
+		f := newFileFixture(t)
+		disk, away := filepath.Join(f.dir, "disk"), filepath.Join(t.TempDir(), "disk")
+		f.must(os.MkdirAll(filepath.Join(disk, "sub"), 0o700))
+		f.must(os.Mkdir(filepath.Join(f.dir, "old"), 0o700))
+		for _, name := range []string{"a", "disk/sub/b", "old/c"} {
+			f.write(name, filepath.Base(name), longAgo)
+		}
+		publish := func(table string) {
+			if !listsMounts {
+				table = ""
+			}
+			_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{f.dir}}, table)
+			f.must(err)
+		}
+		point, err := filepath.EvalSymlinks(disk)
+		f.must(err)
+		publish(root + "/dev/b " + strings.ReplaceAll(point, " ", `\040`) + " vfat rw 0 0\n")
+		f.must(os.Rename(disk, away))
+		f.must(os.RemoveAll(filepath.Join(f.dir, "old")))
+		f.restart()
+		publish(root)
+		f.want("a")
+		f.must(os.Rename(away, disk))
+		f.s.sweep(t.Context())
+		f.want("a", "b")
+		if missing := f.s.Conditions(); (missing == nil) != listsMounts {
+			t.Errorf("the system lists mounts: %t; conditions: %v", listsMounts, missing)
+		}
+	}
+}
+
 func TestSweep(t *testing.T) {
 	f := newFileFixture(t)
 	for name, data := range map[string]string{"touched": "t", "edited": "v1", "a": "twin", "b": "twin"} {
