@@ -25,6 +25,8 @@ const (
 	maxReopenDelay = 10 * time.Second
 	// stallTimeout is the duration from which a write counts as stalled.
 	stallTimeout = 30 * time.Second
+	// stallProbeInterval separates the writes of AwaitStall.
+	stallProbeInterval = 5 * time.Second
 )
 
 var errStalled = fmt.Errorf("the disk has not responded for over %v", stallTimeout)
@@ -137,6 +139,20 @@ func (s *Store) Err() error {
 		}
 	}
 	return s.writeErr
+}
+
+// AwaitStall returns an error once a write has stalled, or nil when ctx is done. It makes writes of
+// its own, because the caller may be blocked on another file of the same disk.
+func (s *Store) AwaitStall(ctx context.Context) error {
+	for job.Sleep(ctx, stallProbeInterval) {
+		switch err := s.Err(); err {
+		case errStalled:
+			return err
+		case nil:
+			go s.Delete(ctx, datastore.NewKey("/probe")) // Err reports the outcome.
+		}
+	}
+	return nil
 }
 
 // failure returns the error of the last failed write, or nil if the store has recovered.

@@ -277,3 +277,34 @@ func TestStalledWriteIsAnError(t *testing.T) {
 		}
 	})
 }
+
+// A hungStore blocks deletions until repaired is closed.
+type hungStore struct {
+	datastore.Batching
+	repaired chan struct{}
+}
+
+func (h hungStore) Delete(context.Context, datastore.Key) error {
+	<-h.repaired
+	return nil
+}
+
+func TestAwaitStallProbesIdleStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := hungStore{datastore.NewMapDatastore(), make(chan struct{})}
+		s, err := newStore(func() (datastore.Batching, error) { return disk, nil }, nil, nil, func(error) {})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.Close()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := s.AwaitStall(ctx); err != errStalled {
+			t.Errorf("while the disk hangs: %v", err)
+		}
+		close(disk.repaired)
+		if err := s.AwaitStall(ctx); err != nil {
+			t.Errorf("after the repair: %v", err)
+		}
+	})
+}
