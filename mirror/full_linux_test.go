@@ -70,6 +70,44 @@ func TestRefusalOutlastsFailedWrite(t *testing.T) {
 	}
 }
 
+// The disk has no room even for an empty file, until after the restart.
+func TestRefusalNeedsNoNewFile(t *testing.T) {
+	if disktest.Delegate(t) {
+		return
+	}
+	synctest.Test(t, func(t *testing.T) {
+		origin := newFakeRegistry(quirks{})
+		origin.push("private/app", layer(1, 1000))
+		var answers string
+		all, restart := restartable(t, 1, func(_ int, c *mirror.Config) {
+			c.Transport, c.Private = origin, true
+			answers = filepath.Join(c.Folder, "answers")
+		})
+		pull := func(situation string, admitted bool) {
+			time.Sleep(time.Minute)
+			origin.set(func() { origin.revoked = !admitted })
+			checkPull(t, situation, containerdAlice, all[0], "private/app", admitted)
+		}
+		pull("at first", true)
+		free := disktest.Limit(t, 0)
+		pull("revoked, to learn the name of the marker", false)
+		free()
+		markers, _ := filepath.Glob(filepath.Join(answers, "*.private.refusal"))
+		pull("admitted again", true)
+		for _, name := range markers {
+			if err := os.Symlink("absent/file", name); err != nil { // so that it cannot be created
+				t.Fatal(err)
+			}
+		}
+		free = disktest.Limit(t, 0)
+		pull("revoked", false)
+		restart(0)
+		free()
+		origin.goDown()
+		checkPull(t, fmt.Sprintf("after the restart, with %d markers", len(markers)), containerdAlice, all[0], "private/app", false)
+	})
+}
+
 // obstruct replaces a directory by a file, until restore is called.
 func obstruct(t *testing.T, dir string) (restore func()) {
 	if err := errors.Join(os.Rename(dir, dir+".away"), os.WriteFile(dir, nil, 0o600)); err != nil {

@@ -20,7 +20,7 @@ const (
 // caller holds the lock of s.
 func (g *Gate) storeRefusal(s subject, t time.Time) {
 	g.updatePinnedRefusal(s, responses.Refusal(t))
-	if g.store(s.refusal(), responses.Refusal(t)) {
+	if g.store(s.refusal(), responses.Refusal(t)) || g.convertToRefusal(s, t) {
 		return
 	}
 	if known, ok := g.unsaved.Peek(s); !ok || t.After(known) {
@@ -30,6 +30,18 @@ func (g *Gate) storeRefusal(s subject, t time.Time) {
 	case g.saveFailed <- struct{}{}:
 	default:
 	}
+}
+
+// convertToRefusal stores a refusal on a disk that cannot create files. It reuses the file of a
+// response that the refusal ends, and reports whether it has succeeded.
+func (g *Gate) convertToRefusal(s subject, t time.Time) bool {
+	for _, ended := range []responses.Name{s.admission(), s.served()} {
+		if err := g.responses.Convert(ended, s.refusal(), t); err == nil {
+			g.withdraw(ended.Digest)
+			return true
+		}
+	}
+	return false
 }
 
 // localRefusal returns the time of the refusal that this machine has stored for s.

@@ -211,6 +211,26 @@ func (s *Store) mark(n Name, t time.Time) error {
 	return errors.Join(os.Chtimes(path, t, t), atomicfile.SyncDir(s.dir))
 }
 
+// Convert turns the file of the response from into the marker of a refusal n at time t. Unlike Put,
+// it needs no new inode.
+func (s *Store) Convert(from, n Name, t time.Time) error {
+	s.evicting.Lock() // excludes all other writes
+	defer s.evicting.Unlock()
+	path, marker := s.path(from), s.path(n)+markerSuffix
+	freed := spaceOf(path) + spaceOf(marker) - blockSize
+	if err := os.Truncate(path, 0); err != nil {
+		return err
+	}
+	if err := os.Chtimes(path, t, t); err != nil {
+		return err
+	}
+	if err := os.Rename(path, marker); err != nil {
+		return err
+	}
+	s.bytes.Add(-freed)
+	return atomicfile.SyncDir(s.dir)
+}
+
 // spaceOf returns the space that a file takes, or 0 if it does not exist.
 func spaceOf(path string) int64 {
 	info, err := os.Stat(path)
