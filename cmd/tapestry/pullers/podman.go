@@ -81,9 +81,36 @@ func (p *podman) install() (string, error) {
 	if text, err := p.read(podmanRegistries); err != nil || text != nil {
 		return "", cmp.Or(err, fmt.Errorf("%s was not written by tapestry: rename it, and install again", p.display(podmanRegistries)))
 	}
-	text, err := p.generate(p.Registries, new(Report))
+	text, err := p.generate(slices.Concat(p.Registries, p.usedPorts()), new(Report))
 	p.write(podmanRegistries, text)
 	return podmanRegistries, err
+}
+
+// podmanHistory matches the files that name the registries in use: the logins and the image stores.
+var podmanHistory = []string{
+	"/run/containers/*/auth.json", "/run/user/*/containers/auth.json",
+	"/root/.config/containers/auth.json", "/home/*/.config/containers/auth.json", "/root/.docker/config.json", "/home/*/.docker/config.json",
+	"/var/lib/containers/storage/*-images/images.json", "/home/*/.local/share/containers/storage/*-images/images.json",
+}
+
+var quotedHostPort = regexp.MustCompile(`"(?:https?://)?(([a-z0-9.-]+):\d{1,5})["/]`)
+
+// usedPorts returns the names HOST:PORT that this host has used, and whose HOST is requested. Without
+// a table of their own, their pulls would fail; see withRelated.
+func (p *podman) usedPorts() (names []string) {
+	for _, pattern := range podmanHistory {
+		for _, file := range p.glob(pattern) {
+			text, _ := p.read(file) // An unreadable file must not prevent the installation.
+			for _, m := range quotedHostPort.FindAllStringSubmatch(string(text), -1) {
+				name, host := m[1], m[2]
+				if slices.Contains(p.Registries, host) && !slices.Contains(p.Registries, name) {
+					names = append(names, name)
+				}
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // generate returns the drop-in file for the requested registries, and adds to r those it omits.
@@ -194,7 +221,7 @@ func (p *podman) inspect(r *Report) error {
 	r.note("Podman sends a registry's credentials to no mirror: private images bypass it until \"podman login --tls-verify=false %s/REGISTRY\"", p.Mirror)
 	for _, name := range requested {
 		if !strings.ContainsAny(name, ":/") && !slices.Contains(publicRegistries, name) {
-			r.note("if you also pull from %s:PORT, list that with --registry too: Podman applies this table to it, and fails", name)
+			r.note("before you pull from %s at a port that is not listed, list that with --registry too: Podman applies this table to it, and fails", name)
 		}
 	}
 	for _, name := range slices.Concat(p.glob("/root/.config/containers/registries.conf"), p.glob("/home/*/.config/containers/registries.conf")) {

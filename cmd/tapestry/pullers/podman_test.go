@@ -2,8 +2,10 @@ package pullers_test
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -201,4 +203,27 @@ func TestPodmanChangesAfterInstall(t *testing.T) {
 	write(t, o.Root, file, read(t, o.Root, file)+"# mine\n")
 	revert(t, "podman", o)
 	checkContains(t, read(t, o.Root, file+".edited"), "# mine")
+}
+
+// Podman applies the table of HOST to HOST:PORT, and then cannot parse the mirror's location.
+func TestPodmanInstallCoversUsedPorts(t *testing.T) {
+	t.Parallel()
+	root := t.TempDir()
+	for name, text := range map[string]string{
+		"var/lib/containers/storage/overlay-images/images.json": `[{"names":["r.example:5000/app:1","other.example:1/app:2"]}]`,
+		"home/amy/.docker/config.json":                          `{"auths": {"https://r.example:8443": {}, "sub.r.example:2": {}}}`,
+		"run/user/1000/containers/auth.json":                    `{"auths": {"r.example:5000/team": {}}}`,
+	} {
+		name = filepath.Join(root, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o700), os.WriteFile(name, []byte(text), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	path, err := installPodman(t, root, "r.example")
+	text, _ := os.ReadFile(path)
+	for _, want := range []string{"# Registries: r.example r.example:5000 r.example:8443\n", `"m:1/r.example__5000"`, `"m:1/r.example__8443"`} {
+		if err != nil || !strings.Contains(string(text), want) {
+			t.Errorf("want %q, got %v and:\n%s", want, err, text)
+		}
+	}
 }
