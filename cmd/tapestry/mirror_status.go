@@ -12,8 +12,9 @@ import (
 )
 
 // addRuntimeBypasses adds the registries that this host's runtimes do not pull through the mirror.
-// The command reads their configuration, because the daemon may not be allowed to.
-func addRuntimeBypasses(s *control.MirrorStatus, o pullers.Options) {
+// The command reads their configuration, because the daemon may not be allowed to. isUsed reports
+// whether any runtime is configured for the mirror.
+func addRuntimeBypasses(s *control.MirrorStatus, o pullers.Options) (isUsed bool) {
 	o.Upstreams = s.Upstreams
 	if len(o.HostsDirs) == 0 && o.Root == "/" && o.ContainerdConfig == "" {
 		o.HostsDirs = mountedHostsDirs()
@@ -29,6 +30,7 @@ func addRuntimeBypasses(s *control.MirrorStatus, o pullers.Options) {
 		case !slices.Contains(r.Mirrors, r.Address):
 			add("*", fmt.Sprintf("it is not configured for this mirror; run \"tapestry mirror install %s --at %s\"", r.Name, r.Address))
 		default:
+			isUsed = true
 			if r.Problem != nil {
 				add("*", "its configuration has a fault; run \"tapestry doctor\"")
 			}
@@ -38,7 +40,12 @@ func addRuntimeBypasses(s *control.MirrorStatus, o pullers.Options) {
 			}
 		}
 	}
+	return isUsed
 }
+
+// isOriginLimit reports whether b only repeats --mirror-origin, which is no news to a host that pulls
+// no images through the mirror.
+func isOriginLimit(b control.MirrorBypass) bool { return b.Runtime == "" && b.Registry == "*" }
 
 // mountedHostsDirs returns containerd's hosts directories if they are all that is visible of it, as
 // in a pod.

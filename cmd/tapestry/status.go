@@ -32,7 +32,10 @@ func (c *cli) status() *cobra.Command {
 				return err
 			}
 			if a.Mirror != nil {
-				addRuntimeBypasses(a.Mirror, runtimes)
+				isUsed := addRuntimeBypasses(a.Mirror, runtimes)
+				if !isUsed && !c.JSON {
+					a.Mirror.Bypassed = slices.DeleteFunc(a.Mirror.Bypassed, isOriginLimit)
+				}
 			}
 			for i, condition := range a.Conditions {
 				a.Conditions[i].Text = c.annotate(condition.Text)
