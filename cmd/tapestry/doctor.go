@@ -65,6 +65,7 @@ The exit code is 0 if there are no problems, 1 if there are, and 5 if no daemon 
 func inspectRuntimes(o pullers.Options, listen string) (all []doctor.Runtime) {
 	addresses := mirrorAddresses(listen)
 	for _, p := range pullers.All {
+		o := atSavedLocation(p, o)
 		inspect := func(address string) doctor.Runtime {
 			o.Mirror = address
 			report, err := p.Inspect(o)

@@ -127,6 +127,9 @@ func (c *cli) install(p pullers.Puller, o pullers.Options) error {
 	if err != nil {
 		return err
 	}
+	if err := saveLocation(p, o); err != nil {
+		r.Notes = append(r.Notes, fmt.Sprintf("repeat --root, --hosts-dir and --containerd-config for uninstall, status and doctor, because they cannot be saved: %v", err))
+	}
 	if err := c.printReport(r, p.Next); err != nil || r.Problem == nil {
 		return err
 	}
@@ -134,10 +137,12 @@ func (c *cli) install(p pullers.Puller, o pullers.Options) error {
 }
 
 func (c *cli) uninstall(p pullers.Puller, o pullers.Options) error {
+	o = atSavedLocation(p, o)
 	r, err := p.Revert(o)
 	if err != nil {
 		return err
 	}
+	forgetLocation(p, o)
 	return c.printReport(r, p.Next)
 }
 

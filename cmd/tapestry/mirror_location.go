@@ -1,0 +1,92 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"reflect"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/pullers"
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
+)
+
+// A runtimeLocation holds the flags that select a runtime's configuration. It is zero for the
+// default one. "mirror install" saves it for the user's later commands.
+type runtimeLocation struct {
+	Root             string   `json:"root,omitempty"`
+	HostsDirs        []string `json:"hosts_dirs,omitempty"`
+	ContainerdConfig string   `json:"containerd_config,omitempty"`
+}
+
+func locationOf(o pullers.Options) runtimeLocation {
+	l := runtimeLocation{HostsDirs: o.HostsDirs, ContainerdConfig: o.ContainerdConfig}
+	if o.Root != "/" && o.Root != "" {
+		l.Root, _ = filepath.Abs(o.Root) // It fails only if o.Root cannot be opened either.
+	}
+	return l
+}
+
+func (l runtimeLocation) isDefault() bool { return reflect.ValueOf(l).IsZero() }
+
+// locationFile returns the path of a runtime's saved location, or "" if the user has no home. It is
+// outside the state directory, which may belong to another user.
+func locationFile(p pullers.Puller) string {
+	home := config.DataHome(os.Environ(), config.HomeDir())
+	if home == "" {
+		return ""
+	}
+	return filepath.Join(home, "tapestry-mirror-"+p.Name+".json")
+}
+
+// saveLocation saves the location of an installation, unless it is the default one.
+func saveLocation(p pullers.Puller, o pullers.Options) error {
+	l, file := locationOf(o), locationFile(p)
+	if l.isDefault() {
+		return nil
+	}
+	if file == "" {
+		return errors.New("HOME is not set")
+	}
+	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+		return err
+	}
+	return atomicfile.Rewrite(file, func(f *os.File) error { return json.NewEncoder(f).Encode(l) })
+}
+
+// savedLocation returns the default location if none is saved, or its file is unreadable.
+func savedLocation(p pullers.Puller) (l runtimeLocation) {
+	text, err := os.ReadFile(locationFile(p))
+	if err != nil || json.Unmarshal(text, &l) != nil {
+		return runtimeLocation{}
+	}
+	return l
+}
+
+// atSavedLocation returns o with the saved location, if o has none, and the mirror is installed only
+// there.
+func atSavedLocation(p pullers.Puller, o pullers.Options) pullers.Options {
+	l := savedLocation(p)
+	if l.isDefault() || !locationOf(o).isDefault() {
+		return o
+	}
+	saved := o
+	saved.Root = l.Root
+	saved.HostsDirs = l.HostsDirs
+	saved.ContainerdConfig = l.ContainerdConfig
+	here, _ := p.Inspect(o) // The caller meets the same errors.
+	there, _ := p.Inspect(saved)
+	isOtherSystem := here.Present && l.Root != "" // for example, a disk image
+	if len(here.Mirrors) > 0 || len(there.Mirrors) == 0 || isOtherSystem {
+		return o
+	}
+	return saved
+}
+
+// forgetLocation deletes the saved location if it is that of o.
+func forgetLocation(p pullers.Puller, o pullers.Options) {
+	if reflect.DeepEqual(savedLocation(p), locationOf(o)) {
+		_ = os.Remove(locationFile(p)) // A location without the mirror is ignored.
+	}
+}
