@@ -1,6 +1,8 @@
 package daemon
 
 import (
+	"log/slog"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -49,6 +51,14 @@ func (o *operator) publish() {
 	must(o.d.files.Publish(o.Context(), control.PublishRequest{Paths: []string{must(filepath.Abs("dir"))}}))
 }
 
+func (o *operator) look() { o.d.health.Conditions(0) }
+
+func (o *operator) replaceKey() {
+	other := o.TempDir()
+	must(CreateKey(other))
+	must(0, os.Rename(filepath.Join(other, "key"), "state/key"))
+}
+
 func (o *operator) save(name, text string) func() {
 	return func() { saveFile(o.T, name, text) }
 }
@@ -93,6 +103,15 @@ func TestAdviceEndsItsCondition(t *testing.T) {
 		{"dropped list", "access_widened", "--confirm-access allow_file",
 			steps{o.save("peers", onePeer), o.configure("allow_file: peers"), o.restart, o.configure("# open"), o.restart}, steps{o.confirm}},
 		{"deleted key", "state_deleted", "tapestry reload", steps{o.remove("state/key")}, steps{o.reload}},
+		{"replaced key", "state_deleted", "delete the file key, and run tapestry reload", steps{o.replaceKey}, steps{o.remove("state/key"), o.reload}},
+		{"deleted datastore", "state_deleted", "restart the daemon", steps{o.remove("state/datastore")}, steps{o.restart}},
+		{"deleted lists", "state_deleted", "restart the daemon, and share", append(fill, o.share, o.look, o.remove("state/folders")), steps{o.restart, o.share}},
+		{"stray file", "access", "change the setting and restart",
+			steps{o.save("state/allow", onePeer), o.restart}, steps{o.configure("allow_file: state/allow"), o.restart}},
+		{"stopped server", "backend_down", "start or repair the server", steps{o.configure("expose: db=127.0.0.1:1"), o.reload},
+			steps{o.configure("expose: db=" + busy.Addr().String()), o.reload}},
+		{"low disk", "mirror_disk_low", "lower --mirror-min-free", steps{o.configure("mirror: 127.0.0.1:0\nmirror_min_free: 1000000GiB"), o.restart},
+			steps{o.configure("mirror: 127.0.0.1:0\nmirror_min_free: 1MiB"), o.restart}},
 		{"drained", "drained", "restart the daemon", steps{o.drain}, steps{o.restart}},
 		{"busy port", "port_unavailable", "correct the address and reload",
 			steps{o.configure("connect: db=" + busy.Addr().String()), o.restart}, steps{o.configure("connect: db=0"), o.reload}},
@@ -125,6 +144,21 @@ func TestAdviceEndsItsCondition(t *testing.T) {
 				o.await("files_missing", false)
 			}
 		})
+	}
+}
+
+func TestAdviceNamesAllForgottenFlags(t *testing.T) {
+	s := newSite(t, map[string]any{"mirror": "127.0.0.1:0", "mirror_origin": "r.test", "mirror_hosts": "cache.test", "zone": "eu"})
+	s.expectStart("with flags", "")
+	maps.DeleteFunc(s.flags, func(key string, _ any) bool {
+		return key == "mirror" || key == "mirror_origin" || key == "mirror_hosts"
+	})
+	log := must(os.Create("log"))
+	defer log.Close()
+	must(Start(must(s.load()), Options{Log: slog.New(slog.NewTextHandler(log, nil))})).Close()
+	text := string(must(os.ReadFile("log")))
+	if want := "add mirror, mirror_origin, mirror_hosts to "; !strings.Contains(text, want) {
+		t.Errorf("want %q in: %s", want, text)
 	}
 }
 

@@ -16,7 +16,7 @@ type restrictionRecord struct {
 	values   map[string][]string // the latest values of each restriction, by key
 	files    map[string]string   // the config file that holds a restriction in this run; see recordedPath
 	inactive []string            // the keys of the restrictions that this run lacks; nil before release 0.9.0
-	serving  []string            // the settings with the trait Serves that flags or variables have set
+	serving  []string            // see servingFlags
 	// requiresSecret is apart from values, because the removal of a secret needs no confirmation.
 	requiresSecret bool
 	// emptySettings lists the empty settings that left the overlay open. Only release 0.8.0 sets it.

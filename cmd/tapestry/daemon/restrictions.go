@@ -144,20 +144,50 @@ func (r restrictionRecord) conditions(access control.Access) (all []health.Condi
 	return all
 }
 
+// isOptionOf reports whether a setting configures what another one enables, as mirror_origin does for
+// mirror.
+func isOptionOf(key, enabler string) bool { return strings.HasPrefix(key, enabler+"_") }
+
+// servingFlags returns the settings with the trait Serves that flags or variables set, and the options
+// of those that they set too.
+func servingFlags(cfg config.Config) (keys []string) {
+	for _, key := range table.With(setting.Serves) {
+		if len(table.Strings(&cfg, key)) == 0 || cfg.IsFromFile(key) {
+			continue
+		}
+		keys = append(keys, key)
+		for _, s := range table {
+			if isOptionOf(s.Key, key) && cfg.IsSet(s.Key) && !cfg.IsFromFile(s.Key) {
+				keys = append(keys, s.Key)
+			}
+		}
+	}
+	return keys
+}
+
+// settingsOf returns a setting with the trait Serves, and its recorded options that cfg lacks.
+func (r restrictionRecord) settingsOf(key string, cfg config.Config) []string {
+	keys := []string{key}
+	for _, s := range table {
+		isRecorded := slices.Contains(r.serving, s.Key) || r.values[s.Key] != nil // Release 0.9.0 has no options in serving.
+		if isOptionOf(s.Key, key) && isRecorded && !cfg.IsSet(s.Key) {
+			keys = append(keys, s.Key)
+		}
+	}
+	return keys
+}
+
 // openRestrictions compares the restrictions of this start with the record, and updates it.
 func (g *guard) openRestrictions(onWidened func([]health.Condition) error) error {
 	saved := readRestrictionRecord(g.cfg.State)
 	next := saved
 	next.requiresSecret = slices.Contains(g.access.By, "secret")
 	next = next.with(*g.cfg)
-	next.serving = nil
+	next.serving = servingFlags(*g.cfg)
 	for _, key := range table.With(setting.Serves) {
-		isOn := len(table.Strings(g.cfg, key)) > 0
-		switch {
-		case isOn && !g.cfg.IsFromFile(key):
-			next.serving = append(next.serving, key)
-		case !isOn && slices.Contains(saved.serving, key):
-			g.log.Warn("the last run had --" + setting.Flag(key) + ", and this one does not: if programs need it, add " + key + " to " + g.cfg.File)
+		if slices.Contains(saved.serving, key) && len(table.Strings(g.cfg, key)) == 0 {
+			needed := strings.Join(saved.settingsOf(key, *g.cfg), ", ")
+			g.log.Warn("the last run had --" + setting.Flag(key) + ", and this one does not: if programs need it, add " + needed + " to " + g.cfg.File)
 		}
 	}
 	if warnings := next.conditions(g.access); len(warnings) > 0 && onWidened != nil {
