@@ -30,6 +30,7 @@ type cli struct {
 	timeout     time.Duration // --timeout; 0 selects the subcommand's default
 	running     bool          // argument validation has passed and the subcommand has started
 	commandPath string        // for example "tapestry locate"
+	stateFlag   string        // see the function of that name
 	configErr   error         // see loadConfig
 	output      daemonOutput
 }
@@ -148,6 +149,7 @@ func (c *cli) wrapTree(cmd *cobra.Command) {
 func (c *cli) wrapRun(do func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		c.running = true
+		c.stateFlag = stateFlag(cmd)
 		background := signal.Ignored(os.Interrupt)
 		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt)
 		defer stop()

@@ -59,7 +59,7 @@ func (c *cli) checkConfig(cmd *cobra.Command) error {
 	}
 	return c.Print(result, func(w io.Writer) {
 		termui.Row(w, "valid", verdict)
-		for _, warning := range warnings {
+		for _, warning := range c.withStateInFixes(warnings) {
 			termui.Row(w, "warning", warning.Text)
 			termui.Row(w, "", "fix: "+warning.Fix)
 		}

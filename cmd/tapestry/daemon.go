@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -245,7 +246,7 @@ func (c *cli) printReady(cmd *cobra.Command, d *daemon.Daemon, cfg config.Config
 		termui.OptionalRow(w, "admin", about.Admin)
 		termui.OptionalRow(w, "mirror", about.Mirror)
 		termui.OptionalRow(w, "access", about.Access.Text())
-		droppedRow(w, about.Access.Dropped)
+		c.droppedRow(w, about.Access.Dropped)
 		switch {
 		case slices.Contains(about.Access.By, "secret") || about.Access.SecretOptional:
 			termui.Row(w, "invite", "tapestry invite"+stateFlag(cmd))
@@ -269,6 +270,29 @@ func stateFlag(cmd *cobra.Command) string {
 		dir = "'" + strings.ReplaceAll(dir, "'", `'\''`) + "'"
 	}
 	return " --state " + dir
+}
+
+// localCommand matches advice to run a command with the daemon that gave it. Its group matches if
+// the advice is for other hosts instead.
+var localCommand = regexp.MustCompile(`\btapestry (?:doctor|explain|nodes|objects|reload|share|status)\b( on )?`)
+
+// withState adds the user's --state flag to the commands in advice, unless the output is JSON.
+func (c *cli) withState(advice string) string {
+	return localCommand.ReplaceAllStringFunc(advice, func(command string) string {
+		if c.JSON || strings.HasSuffix(command, " on ") {
+			return command
+		}
+		return command + c.stateFlag
+	})
+}
+
+// withStateInFixes returns a copy of the conditions whose fixes have passed withState.
+func (c *cli) withStateInFixes(all []tapestry.Condition) []tapestry.Condition {
+	all = slices.Clone(all)
+	for i := range all {
+		all[i].Fix = c.withState(all[i].Fix)
+	}
+	return all
 }
 
 // printMessage prints a message received from another node.

@@ -19,6 +19,7 @@ const widenedDelay = 10 * time.Second
 
 // warnOfWidenedAccess prints the warnings of missing restrictions, whatever the log level is.
 func (c *cli) warnOfWidenedAccess(ctx context.Context, warnings []tapestry.Condition) error {
+	warnings = c.withStateInFixes(warnings)
 	for _, s := range c.output.streams {
 		if term.IsTerminal(int(s.Fd())) {
 			printBanner(s, warnings)
@@ -48,8 +49,8 @@ func awaitInterrupt(ctx context.Context, terminal io.Writer) error {
 }
 
 // droppedRow prints the keys of the restrictions whose removal is not confirmed, if there are any.
-func droppedRow(w io.Writer, keys []string) {
+func (c *cli) droppedRow(w io.Writer, keys []string) {
 	if len(keys) > 0 {
-		termui.Row(w, "warning", "access is no longer restricted by "+strings.Join(keys, ", ")+"; tapestry status shows how to confirm each")
+		termui.Row(w, "warning", "access is no longer restricted by "+strings.Join(keys, ", ")+c.withState("; tapestry status shows how to confirm each"))
 	}
 }

@@ -48,3 +48,17 @@ func TestWidenedStartWaitsForInterrupt(t *testing.T) {
 		}
 	})
 }
+
+func TestAdviceRepeatsStateFlag(t *testing.T) {
+	c := &cli{stateFlag: " --state a"}
+	for advice, want := range map[string]string{
+		"correct it, and run tapestry reload":           "correct it, and run tapestry reload --state a",
+		"tapestry share DIR     # keeps its GUID":       "tapestry share --state a DIR     # keeps its GUID",
+		"tapestry status on the hosts that expose it":   "tapestry status on the hosts that expose it",
+		"tapestry invite     # at the signer, not here": "tapestry invite     # at the signer, not here",
+	} {
+		if got := c.withState(advice); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -46,6 +46,9 @@ The exit code is 0 if there are no problems, 1 if there are, and 5 if no daemon 
 			all := doctor.Judge(r)
 			for i, f := range all {
 				all[i].Text = c.annotate(f.Text)
+				for j, fix := range f.Fix {
+					all[i].Fix[j] = c.withState(fix)
+				}
 			}
 			if err := c.Print(all, func(w io.Writer) { doctor.Print(w, all) }); err != nil || readErr != nil {
 				return errors.Join(err, readErr)

@@ -147,6 +147,6 @@ func (c *cli) printError(err error) {
 	}
 	fmt.Fprintf(c.Err, "tapestry: %s\n", termui.Escape(strings.TrimPrefix(text, "tapestry: ")))
 	if h := c.hint(err); h != "" {
-		fmt.Fprintf(c.Err, "hint: %s\n", h)
+		fmt.Fprintf(c.Err, "hint: %s\n", c.withState(h))
 	}
 }

@@ -53,7 +53,7 @@ the callers and replicas that the valid service entries exclude.`,
 				termui.OptionalRow(w, "retrying", termui.Lines(a.Retrying))
 				termui.OptionalRow(w, "restart for", termui.Lines(a.Restart))
 				termui.OptionalRow(w, "removal confirmed", termui.Lines(a.Confirmed))
-				droppedRow(w, a.Dropped)
+				c.droppedRow(w, a.Dropped)
 			}), err)
 		}),
 	}

@@ -40,6 +40,7 @@ func (c *cli) status() *cobra.Command {
 			for i, condition := range a.Conditions {
 				a.Conditions[i].Text = c.annotate(condition.Text)
 			}
+			a.Conditions = c.withStateInFixes(a.Conditions)
 			a.Access.Summary = a.Access.Summarize()
 			a.Node.Unplaced.Reason = c.annotate(a.Node.Unplaced.Reason)
 			return c.Print(a, func(w io.Writer) { statusTable(w, a) })
