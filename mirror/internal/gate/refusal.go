@@ -20,7 +20,11 @@ const (
 // caller holds the lock of s.
 func (g *Gate) storeRefusal(s subject, t time.Time) {
 	g.updatePinnedRefusal(s, responses.Refusal(t))
-	if g.store(s.refusal(), responses.Refusal(t)) || g.convertToRefusal(s, t) {
+	stored := g.store(s.refusal(), responses.Refusal(t))
+	if !stored {
+		stored = g.convertToRefusal(s, t)
+	}
+	if stored {
 		return
 	}
 	if known, ok := g.unsaved.Peek(s); !ok || t.After(known) {
