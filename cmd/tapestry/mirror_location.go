@@ -64,8 +64,8 @@ func savedLocation(p pullers.Puller) (l runtimeLocation) {
 	return l
 }
 
-// atSavedLocation returns o with the saved location, if o has none, and the mirror is installed only
-// there.
+// atSavedLocation returns o with the saved location, if o has none, and the mirror is installed
+// only there.
 func atSavedLocation(p pullers.Puller, o pullers.Options) pullers.Options {
 	l := savedLocation(p)
 	if l.isDefault() || !locationOf(o).isDefault() {

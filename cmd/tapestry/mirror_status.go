@@ -43,8 +43,8 @@ func addRuntimeBypasses(s *control.MirrorStatus, o pullers.Options) (isUsed bool
 	return isUsed
 }
 
-// isOriginLimit reports whether b only repeats --mirror-origin, which is no news to a host that pulls
-// no images through the mirror.
+// isOriginLimit reports whether b only repeats --mirror-origin, which is no news to a host that
+// pulls no images through the mirror.
 func isOriginLimit(b control.MirrorBypass) bool { return b.Runtime == "" && b.Registry == "*" }
 
 // mountedHostsDirs returns containerd's hosts directories if they are all that is visible of it, as

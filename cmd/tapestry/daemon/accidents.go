@@ -83,8 +83,8 @@ type emptySetting struct {
 	isDeclared bool   // the start sets private, so it is meant to have a secret or none
 }
 
-// widens reports whether the start may admit somebody whom the last run did not, although no setting
-// says so.
+// widens reports whether the start may admit somebody whom the last run did not, although no
+// setting says so.
 func (e emptySetting) widens(last lastRun) bool {
 	switch {
 	case e.key == secretKey && e.isDeclared:

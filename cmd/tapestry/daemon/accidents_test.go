@@ -342,8 +342,8 @@ func TestEmptySettingWidens(t *testing.T) {
 	}
 }
 
-// The operator deletes the secret in order to join another overlay, or the daemon discards it with a
-// refused token.
+// The operator deletes the secret in order to join another overlay, or the daemon discards it with
+// a refused token.
 func TestDeletedSecretIsRemembered(t *testing.T) {
 	s := newSite(t, nil)
 	reset := func() {

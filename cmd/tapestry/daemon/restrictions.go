@@ -144,12 +144,12 @@ func (r restrictionRecord) conditions(access control.Access) (all []health.Condi
 	return all
 }
 
-// isOptionOf reports whether a setting configures what another one enables, as mirror_origin does for
-// mirror.
+// isOptionOf reports whether a setting configures what another one enables, as mirror_origin does
+// for mirror.
 func isOptionOf(key, enabler string) bool { return strings.HasPrefix(key, enabler+"_") }
 
-// servingFlags returns the settings with the trait Serves that flags or variables set, and the options
-// of those that they set too.
+// servingFlags returns the settings with the trait Serves that flags or variables set, and the
+// options of those that they set too.
 func servingFlags(cfg config.Config) (keys []string) {
 	for _, key := range table.With(setting.Serves) {
 		if len(table.Strings(&cfg, key)) == 0 || cfg.IsFromFile(key) {

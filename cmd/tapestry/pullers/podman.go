@@ -95,8 +95,8 @@ var podmanHistory = []string{
 
 var quotedHostPort = regexp.MustCompile(`"(?:https?://)?(([a-z0-9.-]+):\d{1,5})["/]`)
 
-// usedPorts returns the names HOST:PORT that this host has used, and whose HOST is requested. Without
-// a table of their own, their pulls would fail; see withRelated.
+// usedPorts returns the names HOST:PORT that this host has used, and whose HOST is requested.
+// Without a table of their own, their pulls would fail; see withRelated.
 func (p *podman) usedPorts() (names []string) {
 	for _, pattern := range podmanHistory {
 		for _, file := range p.glob(pattern) {
