@@ -20,6 +20,12 @@ type runtimeLocation struct {
 	ContainerdConfig string   `json:"containerd_config,omitempty"`
 }
 
+// An installation is the content of a locationFile.
+type installation struct {
+	runtimeLocation
+	Mirror string `json:"mirror"` // Docker, k3s and RKE2 reveal the mirror only by its address.
+}
+
 func locationOf(o pullers.Options) runtimeLocation {
 	l := runtimeLocation{HostsDirs: o.HostsDirs, ContainerdConfig: o.ContainerdConfig}
 	if o.Root != "/" && o.Root != "" {
@@ -52,14 +58,14 @@ func saveLocation(p pullers.Puller, o pullers.Options) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
-	return atomicfile.Rewrite(file, func(f *os.File) error { return json.NewEncoder(f).Encode(l) })
+	return atomicfile.Rewrite(file, func(f *os.File) error { return json.NewEncoder(f).Encode(installation{l, o.Mirror}) })
 }
 
 // savedLocation returns the default location if none is saved, or its file is unreadable.
-func savedLocation(p pullers.Puller) (l runtimeLocation) {
+func savedLocation(p pullers.Puller) (l installation) {
 	text, err := os.ReadFile(locationFile(p))
 	if err != nil || json.Unmarshal(text, &l) != nil {
-		return runtimeLocation{}
+		return installation{}
 	}
 	return l
 }
@@ -75,8 +81,12 @@ func atSavedLocation(p pullers.Puller, o pullers.Options) pullers.Options {
 	saved.Root = l.Root
 	saved.HostsDirs = l.HostsDirs
 	saved.ContainerdConfig = l.ContainerdConfig
-	here, _ := p.Inspect(o) // The caller meets the same errors.
-	there, _ := p.Inspect(saved)
+	inspect := func(o pullers.Options) pullers.Report {
+		o.Mirror = l.Mirror
+		r, _ := p.Inspect(o) // The caller meets the same errors.
+		return r
+	}
+	here, there := inspect(o), inspect(saved)
 	isOtherSystem := here.Present && l.Root != "" // for example, a disk image
 	if len(here.Mirrors) > 0 || len(there.Mirrors) == 0 || isOtherSystem {
 		return o
@@ -86,7 +96,7 @@ func atSavedLocation(p pullers.Puller, o pullers.Options) pullers.Options {
 
 // forgetLocation deletes the saved location if it is that of o.
 func forgetLocation(p pullers.Puller, o pullers.Options) {
-	if reflect.DeepEqual(savedLocation(p), locationOf(o)) {
+	if reflect.DeepEqual(savedLocation(p).runtimeLocation, locationOf(o)) {
 		_ = os.Remove(locationFile(p)) // A location without the mirror is ignored.
 	}
 }
