@@ -258,7 +258,7 @@ type Report struct {
 	Successor string // the Node.Peer of another node that has taken over a seed's address
 	Rejects   bool   // see Fault.Rejects
 	Unreached bool   // the node has joined for seedGrace, but neither this seed nor any other has responded
-	Missing   bool   // a seed has been a neighbor, and has not responded for seedGrace
+	Missing   bool   // a seed has been a neighbor, has not responded for seedGrace, and is not redundant
 }
 
 // Report describes a node, if it is a seed or a former neighbor.
@@ -270,7 +270,7 @@ func (m *Machine) Report(now mono.Time, id idspace.ID) (Report, bool) {
 	return Report{
 		ID: id, IsSeed: c.is(seed), Anonymous: c.anonymous, Listed: slices.Clone(c.listed), Status: c.status,
 		Reason: c.reason, Problem: c.problem, Successor: c.successor, Rejects: c.rejects,
-		Missing:   c.isMissing() && now.Sub(c.lostAt) > seedGrace,
+		Missing:   c.isMissing() && now.Sub(c.lostAt) > seedGrace && !m.seeds.isRedundant(c),
 		Unreached: c.is(seed) && m.seeds.unreachedSince != 0 && now.Sub(m.seeds.unreachedSince) > seedGrace,
 	}, true
 }

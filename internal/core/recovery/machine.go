@@ -206,6 +206,7 @@ func (m *Machine) OnNeighborLost(now mono.Time, l Loss) {
 	m.now = now
 	c := m.contacts.add(l.ID, 0)
 	c.status = Untested
+	c.stopped = !l.Failed
 	m.joiner.lostNeighbor = m.joiner.lostNeighbor || l.Failed
 	if m.peers.IsRemoved(l.ID) {
 		c.forgetDialed()

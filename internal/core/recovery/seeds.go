@@ -60,6 +60,7 @@ type listing struct {
 	retired   bool       // it is anonymous, and was the address of a removed node
 	retriedAt mono.Time  // see seedList.retry
 	missed    bool       // it has been a neighbor, or replaces a seed that has
+	stopped   bool       // it has last ceased to be a neighbor on purpose
 }
 
 func (l *listing) list(a Address, lookup int) {
@@ -88,6 +89,12 @@ func (l *listing) unlist(matches func(a Address, lookup int) bool) (removed []Ad
 // isMissing reports whether c is a seed that has been a neighbor, and is not known to be usable. It
 // counts from its second response on, when a refusal would have arrived.
 func (c *contact) isMissing() bool { return c.missed && c.is(seed) && c.isLost() && c.reached < 2 }
+
+// isRedundant reports whether c has stopped on purpose, and another seed is a neighbor. The node is
+// then in the overlay of its seeds, and can join it again.
+func (l *seedList) isRedundant(c *contact) bool {
+	return c.stopped && l.contacts.of(seed).count(func(o *contact) bool { return slices.Contains(l.peers.Neighbors(), o.id) }) > 0
+}
 
 // A seedList keeps the seeds in the table of contacts up to date.
 type seedList struct {

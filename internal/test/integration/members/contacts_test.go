@@ -195,3 +195,24 @@ func TestOverlayWithoutItsSeedReportsNoAbsence(t *testing.T) {
 		}
 	})
 }
+
+// A token lists several members, of which one is a laptop.
+func TestSeedThatHasStoppedIsNoProblemBesideAnother(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, 1, 4)
+		f.start(0)
+		f.bootstrap(1, tapestry.WithSeeds(nodetest.Seeds(f.hosts[0])))
+		for i := 2; i < 4; i++ {
+			f.bootstrap(i, tapestry.WithSeeds(nodetest.Seeds(f.hosts[0], f.hosts[1])))
+		}
+		time.Sleep(time.Minute)
+		for _, seed := range []int{1, 0} {
+			check(t, errors.Join(f.nodes[seed].Shutdown(t.Context()), f.hosts[seed].Close()))
+			time.Sleep(5 * time.Minute)
+			if got, isLast := nodetest.HasCondition(f.nodes[2], "seed_missing"), seed == 0; got != isLast {
+				t.Errorf("after seed %d has stopped: %v", seed, f.nodes[2].Status().Conditions)
+			}
+		}
+	})
+}
