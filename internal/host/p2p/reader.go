@@ -105,7 +105,10 @@ func (r *reader) run() error {
 	if err != nil || hello == nil {
 		return err
 	}
-	r.senders.setCurrent(r.sender, r.stream, r.book.Generation(r.sender.id), hello.Known())
+	isCurrent := r.senders.setCurrent(r.sender, r.stream, r.book.Generation(r.sender.id), hello.Known())
+	if !isCurrent {
+		return nil
+	}
 	for m, size := wire.Message(hello), len(r.frame); ; {
 		if !r.deliver(m, size) {
 			return nil

@@ -191,6 +191,29 @@ func TestReaderProtocolViolations(t *testing.T) {
 	}
 }
 
+// A peer that learns of this node's restart replaces its stream. Whichever hello is read first, the
+// stream that reports the newer record must survive.
+func TestReaderKeepsStreamWithNewerHello(t *testing.T) {
+	for _, order := range [][]uint64{{1, 2}, {2, 1}} {
+		synctest.Test(t, func(t *testing.T) {
+			_, nodes := startNodes(t, 1, p2p.Config{Generation: 2})
+			r := newRawPeer(t, nodes[0])
+			streams := map[uint64]network.Stream{}
+			for _, known := range order {
+				hello := r.helloMessage()
+				hello.KnownGeneration = known
+				streams[known] = r.open()
+				r.write(streams[known], frame(hello))
+				time.Sleep(time.Second)
+			}
+			earlier, later := resetCode(streams[1]), resetCode(streams[2])
+			if earlier != network.StreamSupplanted || later != 0 {
+				t.Errorf("order %v: the earlier stream was reset with %#x, and the later with %#x", order, earlier, later)
+			}
+		})
+	}
+}
+
 func TestReaderTruncatedFrame(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, s := startNodes(t, 1, p2p.Config{})

@@ -44,7 +44,8 @@ type sender struct {
 	streams    int
 	current    network.Stream // the stream of the latest hello; nil once it has ended
 	generation uint64         // the peer's generation in its latest hello
-	ourStamp   wire.Stamp     // the version of this node's record that the hello reported having
+	reported   wire.Stamp     // the version of this node's record that the hello reported having
+	ourStamp   wire.Stamp     // the same, until takeOurStamp clears it
 	// credentials are those of the peer's latest hello. They are kept here because the
 	// address book may evict the peer's record.
 	credentials records.Credentials
@@ -83,9 +84,20 @@ func (in *senders) admit(s network.Stream) (*sender, error) {
 }
 
 // setCurrent makes s the peer's current stream after a valid hello, and resets the previous stream.
-func (in *senders) setCurrent(src *sender, s network.Stream, generation uint64, hasOurs wire.Stamp) {
+// If s has been overtaken by its successor, it resets s instead, and returns false.
+//
+// A peer replaces its stream when it learns that this node has restarted. The two hellos can then
+// arrive together, and be read in either order. The earlier one reports an older record.
+func (in *senders) setCurrent(src *sender, s network.Stream, generation uint64, hasOurs wire.Stamp) bool {
 	in.mu.Lock()
 	old := src.current
+	sameRun := old != nil && old.Conn() == s.Conn() && generation == src.generation
+	if sameRun && hasOurs.Before(src.reported) {
+		in.mu.Unlock()
+		s.ResetWithError(network.StreamSupplanted)
+		return false
+	}
+	src.reported = hasOurs
 	src.current, src.generation, src.ourStamp = s, generation, hasOurs
 	src.bulk.SetRefused(false)
 	src.urgent.SetRefused(false)
@@ -93,6 +105,7 @@ func (in *senders) setCurrent(src *sender, s network.Stream, generation uint64, 
 	if old != nil {
 		old.ResetWithError(network.StreamSupplanted)
 	}
+	return true
 }
 
 // takeOurStamp returns the version of this node's record that p reported having in its latest
