@@ -8,11 +8,12 @@ import (
 
 // Status describes a mirror. Its counts of bytes begin at the mirror's start.
 type Status struct {
-	ServedBytes int64 // sent to clients
-	OriginBytes int64 // received from origins
-	PeerBytes   int64 // received from peers
-	CacheBytes  int64 // in the cache now
-	MaxBytes    int64
+	ServedBytes   int64 // sent to clients
+	OriginBytes   int64 // received from origins
+	PeerBytes     int64 // received from peers
+	TunneledBytes int64 // carried between clients and origins, in neither of these counts
+	CacheBytes    int64 // in the cache now
+	MaxBytes      int64
 	// MissingBytes is how far the free space of the cache's file system is below Config.MinFree.
 	MissingBytes int64
 	// UnsharedURLs means that clients have requested files by URL, which an open overlay does not
@@ -36,7 +37,7 @@ type OriginFailure struct {
 func (m *Mirror) Status() Status {
 	s := Status{
 		ServedBytes: m.meter.served.Load(), OriginBytes: m.meter.origin.Load(), PeerBytes: m.meter.zone.Load() + m.meter.elsewhere.Load(),
-		CacheBytes: m.cache.Bytes(), MaxBytes: m.cfg.MaxBytes, UnsharedURLs: m.unshared.Load(),
+		TunneledBytes: m.tunnels.Bytes(), CacheBytes: m.cache.Bytes(), MaxBytes: m.cfg.MaxBytes, UnsharedURLs: m.unshared.Load(),
 	}
 	space := m.space()
 	s.MissingBytes = max(space.Floor-space.Free, 0)

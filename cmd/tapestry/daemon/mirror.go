@@ -45,6 +45,7 @@ func (d *Daemon) openMirror() (err error) {
 	if d.edge.mirror.listener, err = (delegated.Limits{PerClient: -1}).Listen(d.cfg.Mirror); err != nil {
 		return fmt.Errorf("mirror: %w", err)
 	}
+	d.edge.pulls.tunneled = func() int64 { return m.Status().TunneledBytes }
 	// There is no write timeout, because an image download can take arbitrarily long.
 	d.edge.mirror.serve(&http.Server{Handler: d.edge.pulls.wrap(m), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: maxMirrorHeader}, d.log)
 	return nil

@@ -30,6 +30,10 @@ type pullTracker struct {
 	draining bool
 	active   int
 	last     time.Time // when the latest request ended
+
+	// tunneled, if not nil, returns the bytes that tunnels have carried. They outlast their requests.
+	tunneled func() int64
+	seen     int64 // its latest result
 }
 
 // wrap tracks the requests to h.
@@ -64,6 +68,9 @@ func (p *pullTracker) end() {
 func (p *pullTracker) idle() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.tunneled != nil && p.tunneled() != p.seen {
+		p.seen, p.last = p.tunneled(), time.Now()
+	}
 	return p.active == 0 && time.Since(p.last) >= pullPause
 }
 

@@ -42,3 +42,14 @@ func TestDrainWaitsForWholePulls(t *testing.T) {
 		})
 	}
 }
+
+func TestDrainWaitsForBusyTunnel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		pulls := pullTracker{tunneled: func() int64 { return 1 + int64(min(time.Since(began), 3*time.Second)) }}
+		pulls.drain(10 * time.Second)
+		if got := time.Since(began); got != 3*time.Second+pullPause {
+			t.Errorf("drained in %v", got)
+		}
+	})
+}
