@@ -240,7 +240,7 @@ type Message struct {
 	EnRoute bool
 	// Missed is the number of earlier messages of RouteToAll, from this sender to this object, that
 	// this node could not get in time, and never will. The count starts with the first message that
-	// is sent to it, and starts over after 13 minutes without one.
+	// is sent or relayed to it, and starts over after 13 minutes without one.
 	Missed uint64
 }
 

@@ -6688,7 +6688,7 @@ type ServersMessage struct {
 	Run           uint32   `protobuf:"fixed32,15,opt,name=run,proto3" json:"run,omitempty"`                             // changes when the sender restarts, or gives up a message
 	HelpBelow     uint64   `protobuf:"varint,16,opt,name=help_below,json=helpBelow,proto3" json:"help_below,omitempty"` // the sender asks for help with the unsettled messages below this number
 	Repair        bool     `protobuf:"varint,17,opt,name=repair,proto3" json:"repair,omitempty"`                        // the call has returned
-	Subscribed    bool     `protobuf:"varint,18,opt,name=subscribed,proto3" json:"subscribed,omitempty"`                // the receiver was a known server when the call began
+	Subscribed    bool     `protobuf:"varint,18,opt,name=subscribed,proto3" json:"subscribed,omitempty"`                // the receiver was a known server when the call began or, with repair, during the call
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
