@@ -108,7 +108,8 @@ func New(cfg Config) (*Mirror, error) {
 	return m, nil
 }
 
-// Close ends all tunnels, and stops all downloads. These resume when they are requested after the next start.
+// Close ends all tunnels, and stops all downloads. These resume when they are requested after the
+// next start.
 func (m *Mirror) Close() error {
 	m.group.Stop()
 	return m.gate.Close()

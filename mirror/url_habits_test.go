@@ -150,7 +150,8 @@ func TestURLVariants(t *testing.T) {
 	})
 }
 
-// A host has an old copy of one variant. Its peer has the new one, and has since got another variant.
+// A host has an old copy of one variant. Its peer has the new one, and has since got another
+// variant.
 func TestOutageBringsLatestOfVariant(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		version := "1"

@@ -283,8 +283,8 @@ func TestIndexLinksToMirror(t *testing.T) {
 	}
 }
 
-// A slow origin is not down, so its index is paired with an older one only if the client is about to
-// give up. The next client then waits for the change.
+// A slow origin is not down, so its index is paired with an older one only if the client is about
+// to give up. The next client then waits for the change.
 func TestURLAtSlowOrigin(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		origin := newWeb()

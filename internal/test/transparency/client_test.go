@@ -72,8 +72,8 @@ func (r result) equals(other result) bool { return r.status == other.status && r
 var prefix = "http://" + mirrorAddr.String() + "/http/"
 
 // authorize adds the credential as package managers do. They send a password to every URL of the
-// server for which they have it, and the mirror is one server. They send a token to the URLs for which
-// it is configured, and after a redirect within the server.
+// server for which they have it, and the mirror is one server. They send a token to the URLs for
+// which it is configured, and after a redirect within the server.
 func (q request) authorize(r *http.Request, redirected bool, first *url.URL) {
 	configured := q.file.Host != public && !redirected
 	switch sameServer := r.URL.Host == first.Host; {

@@ -99,7 +99,8 @@ func (h *history) drawFiles() {
 		if rarely() {
 			f.Redirect = pick(rng, cdn, map[string]string{company: public, public: cdn}[f.Host])
 		}
-		// An origin that confirms one entity tag for a public file and a personal one says that they are equal.
+		// An origin that confirms one entity tag for a public file and a personal one says that
+		// they are equal.
 		confusable := f.Validator == "nginx" && (f.says("public") || h.origins.refusal == http.StatusOK)
 		f.Personal = f.Host == company && f.Redirect == "" && !confusable && rng.IntN(2) == 0
 		h.origins.files = append(h.origins.files, f)
@@ -331,7 +332,8 @@ func (h *history) during(o outage, f func(class string)) {
 	wait(2 * time.Minute)
 }
 
-// send sends requests at once, directly and through their mirrors. It returns the results of the latter.
+// send sends requests at once, directly and through their mirrors. It returns the results of the
+// latter.
 func (h *history) send(class string, all ...request) []result {
 	results, dial := make([]result, len(all)), h.origins.dialer(h.direct)
 	var clients sync.WaitGroup

@@ -131,7 +131,8 @@ func (h *history) check(q request, began time.Time, got, want result) bool {
 	return false
 }
 
-// seemsDown reports whether the guide may take a slow origin for down: after 25 s, or 10 s with pip.
+// seemsDown reports whether the guide may take a slow origin for down: after 25 s, or 10 s with
+// pip.
 func seemsDown(q request) bool {
 	timeout := min(timeouts[q.header.Get("User-Agent")]-5*time.Second, 25*time.Second)
 	return q.file.FirstByte+maxDelay > timeout

@@ -70,7 +70,8 @@ const (
 // origins are all servers.
 type origins struct {
 	files []*file
-	// refusal is the status of company for a client without an account. With 200, it gets a copy of its own.
+	// refusal is the status of company for a client without an account. With 200, it gets a copy of
+	// its own.
 	refusal int
 
 	mu     sync.Mutex
@@ -114,7 +115,8 @@ func (o *origins) dialer(l *listener) func(ctx context.Context, _, _ string) (ne
 	}
 }
 
-// handler returns the origins as the mirrors or the clients see them, with their delays and outages.
+// handler returns the origins as the mirrors or the clients see them, with their delays and
+// outages.
 func (o *origins) handler(viaMirror bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		states, outage := o.snapshot()
@@ -252,7 +254,7 @@ func (w *pacedWriter) Write(p []byte) (int, error) {
 
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
-	case <-time.After(d):
+	case <-time.After(d): // bubble: that of the test
 		return true
 	case <-ctx.Done():
 		return false

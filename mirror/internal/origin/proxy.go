@@ -21,8 +21,8 @@ import (
 // ErrLoop reports that the mirror's own proxy has passed a request back to it.
 var ErrLoop = errors.New("the mirror is its own proxy; start the daemon without http_proxy and https_proxy, or with another proxy in them")
 
-// loopMark ends the User-Agent of this process's requests to a proxy. The header Via would serve too,
-// but makes nginx stop compressing.
+// loopMark ends the User-Agent of this process's requests to a proxy. The header Via would serve
+// too, but makes nginx stop compressing.
 var loopMark = "(" + rand.Text()[:8] + ")"
 
 // HasLooped reports whether this process has sent r.
@@ -62,9 +62,10 @@ func (c *Client) setUserAgent(r *http.Request, agent string) {
 	r.Header.Set("User-Agent", agent)
 }
 
-// Dial connects to the host and port of target for a client's tunnel, through the mirror's own proxy
-// if it has one. header is that of the client's request. The origin gets nothing from the mirror.
-func (c *Client) Dial(ctx context.Context, target *url.URL, header http.Header) (net.Conn, error) {
+// OpenTunnel connects to the host and port of target for a client's tunnel, through the mirror's
+// own proxy if it has one. header is that of the client's request. The origin gets nothing from the
+// mirror.
+func (c *Client) OpenTunnel(ctx context.Context, target *url.URL, header http.Header) (net.Conn, error) {
 	t, ip := c.network(), net.ParseIP(target.Hostname())
 	switch {
 	case c.cfg.Offline:

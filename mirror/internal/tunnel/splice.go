@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// splice confirms the tunnel, and copies in both directions until both have ended. early is what the
-// client has sent before the confirmation.
+// splice confirms the tunnel, and copies in both directions until both have ended. early is what
+// the client has sent before the confirmation.
 func (s *Server) splice(client, server net.Conn, early string) {
 	defer server.Close()
 	defer client.Close()
@@ -31,7 +31,8 @@ func (s *Server) splice(client, server net.Conn, early string) {
 	var upload sync.WaitGroup
 	defer upload.Wait()
 	upload.Go(func() {
-		// An origin that no longer reads may still have sent a response, so an error ends only this direction.
+		// An origin that no longer reads may still have sent a response, so an error ends only this
+		// direction.
 		_, _ = io.Copy(server, io.TeeReader(io.MultiReader(strings.NewReader(early), client), idle))
 		closeWrite(server)
 		idle.shorten()

@@ -39,7 +39,8 @@ type Server struct {
 	bytes  atomic.Int64
 }
 
-// NewServer returns a server whose tunnels end with group. It calls failed if an origin is unreachable.
+// NewServer returns a server whose tunnels end with group. It calls failed if an origin is
+// unreachable.
 func NewServer(g *gate.Gate, group *job.Group, limits *transfer.Limits, failed func(host, reason string)) *Server {
 	return &Server{gate: g, group: group, limits: limits, failed: failed, log: origin.NewLimitedLog(), slots: make(chan struct{}, maxTunnels)}
 }
@@ -50,8 +51,8 @@ func (s *Server) Count() int { return len(s.slots) }
 // Bytes returns how many bytes all tunnels have carried.
 func (s *Server) Bytes() int64 { return s.bytes.Load() }
 
-// ServeHTTP implements http.Handler. It returns once the tunnel is open, so that an idle one does not
-// delay a shutdown.
+// ServeHTTP implements http.Handler. It returns once the tunnel is open, so that an idle one does
+// not delay a shutdown.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	target, refusal := s.admit(r)
 	if refusal != nil {
@@ -59,7 +60,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	// The request's context would also end if the client closed only its direction.
-	server, err := s.gate.Origin.Dial(s.group.Context(), target, r.Header)
+	server, err := s.gate.Origin.OpenTunnel(s.group.Context(), target, r.Header)
 	if err != nil {
 		<-s.slots
 		s.failed(entryFor(target), "no answer")

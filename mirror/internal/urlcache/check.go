@@ -66,7 +66,8 @@ func (u *request) send(ctx context.Context, method string) reply {
 	return r
 }
 
-// headTimeout is how long a HEAD may take. A slower origin would cost its delay twice after a change.
+// headTimeout is how long a HEAD may take. A slower origin would cost its delay twice after a
+// change.
 const headTimeout = time.Second
 
 // checkHead serves this host's copy if the origin confirms it, and reports whether it has. A GET

@@ -7,9 +7,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/internal/httpcache"
 )
 
-// Releases 0.8.0 and 0.9.0 took the responses to different principals for equal if they had the same
-// size and validator, and a directive such as must-revalidate. Their record for one principal may
-// therefore have the digest of the file of another.
+// Releases 0.8.0 and 0.9.0 took the responses to different principals for equal if they had the
+// same size and validator, and a directive such as must-revalidate. Their record for one principal
+// may therefore have the digest of the file of another.
 
 // wasConfusable reports whether those releases could wrongly take a response for another's.
 func wasConfusable(response http.Header) bool {

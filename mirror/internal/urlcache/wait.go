@@ -11,9 +11,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 )
 
-// A stored response stands in for an origin that hangs, but only shortly before the client would give
-// up, because it could pair a new index with an old one. If none can, the client decides how long to
-// wait.
+// A stored response stands in for an origin that hangs, but only shortly before the client would
+// give up, because it could pair a new index with an old one. If none can, the client decides how
+// long to wait.
 const (
 	// silenceTimeout is how long an origin may be silent. uv, cargo and Yarn give up after 30 s.
 	silenceTimeout = 25 * time.Second
@@ -146,9 +146,9 @@ func (u *request) hasStored() bool {
 	return len(u.known) > 0 || u.withheld != nil || u.pinned().hasBody()
 }
 
-// clone returns a copy of u without its turn. A request belongs to one goroutine, so the sender of a
-// check and the reader of a late reply each get a copy. So does a stand-in, whose findings must not
-// change how the reply is read.
+// clone returns a copy of u without its turn. A request belongs to one goroutine, so the sender of
+// a check and the reader of a late reply each get a copy. So does a stand-in, whose findings must
+// not change how the reply is read.
 func (u *request) clone() *request {
 	other := *u
 	other.known = slices.Clone(u.known)
