@@ -77,7 +77,7 @@ func (h *history) meetStrangers() {
 					from, to = to, from
 				}
 				_ = from.Connect(ctx, peer.AddrInfo{ID: to.ID(), Addrs: to.Network().ListenAddresses()}) // It may be refused.
-				job.Sleep(ctx, s.Interval) // bubble: the caller's
+				job.Sleep(ctx, s.Interval)                                                               // bubble: the caller's
 				from.Network().ClosePeer(to.ID())
 			}
 		})
