@@ -133,7 +133,8 @@ func (rs *runs) settle(e env.Env, seg *pointers.Segment, failed []int) {
 		}
 		// A pointer that has replaced an earlier record, even a tombstone, is on that record's paths,
 		// and so outlasts the offers.
-		if !rs.served.Has(key) && rs.store.Find(key, rs.self) != nil {
+		mayBeStray := rs.publications.hasLivePointer(key) || (pointers.NeedsTombstones(seg) && rs.store.Find(key, rs.self) != nil)
+		if mayBeStray && !rs.served.Has(key) {
 			strays = append(strays, key.GUID)
 		}
 	}

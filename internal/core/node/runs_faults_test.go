@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -145,11 +146,15 @@ func overlapCalls(t *testing.T, seed uint64) {
 	sent, full := idleSlices(), limits.PerServer > 0
 	// A full node deletes obsolete pointers minutes late, and then pulls objects that it has refused.
 	refills := full && n.now.Sub(n.removedAt) < 2*time.Minute
+	wasReportedMissing := func(g idspace.ID) bool {
+		return slices.ContainsFunc(slices.Collect(maps.Values(s.outcomes)), func(o *env.Outcome) bool { return slices.Contains(o.Missing, g) })
+	}
 	for _, g := range all {
 		key := pointers.Key{GUID: g, App: "test"}
 		served, got := s.node.Publishes(key), n.hosts[2].locate(g).Status
-		if full && served && got == env.Absent && !s.node.IsPlaced(key) {
-			// Its publish has failed. The caller must retry such an object alone, which decides it.
+		if full && served && got == env.Absent && !s.node.IsPlaced(key) && wasReportedMissing(g) {
+			// Its publish has failed, or has timed out after one root had accepted it. The caller must
+			// retry such an object alone, which decides it.
 			s.do(time.Minute, func(c env.Call) env.Local { return &env.PublishRequest{Call: c, App: "test", GUID: g} })
 			n.run(time.Second)
 			served, got = s.node.Publishes(key), n.hosts[2].locate(g).Status
@@ -252,5 +257,30 @@ func TestMergeTimesOutOnlyWithoutProgress(t *testing.T) {
 	n.drops = wire.KindReceipt
 	if status := merge(guids[:100]); status != env.TimedOut || server.node.Status(n.now).Served != len(guids) {
 		t.Errorf("without receipts: %v, and %d objects are served", status, server.node.Status(n.now).Served)
+	}
+}
+
+// Without older nodes, a failed run leaves no pointer that would need another tombstone.
+func TestFailedRunRepeatsNoTombstones(t *testing.T) {
+	t.Parallel()
+	n := newRunNet(t, 1, 6, pointers.Limits{})
+	s, guids := n.hosts[0], n.objects(200, -1)
+	part, _ := batch.Build(idspace.Hex, guids, 4)
+	cost := func(request func(env.Call) env.Local) (bytes int) {
+		before := n.sent
+		s.do(time.Minute, request)
+		n.run(5 * time.Second)
+		for kind, sent := range n.sent {
+			bytes += sent - before[kind]
+		}
+		return bytes
+	}
+	cost(func(c env.Call) env.Local { return &env.PublishBatchRequest{Call: c, App: "test", Part: part} })
+	withdrawal := cost(func(c env.Call) env.Local { return &env.UnpublishBatchRequest{Call: c, App: "test", Part: part} })
+	failure := cost(func(c env.Call) env.Local {
+		return &env.PublishRunRequest{Call: c, List: n.list("test", guids, 4), Deadline: s.deadline(time.Millisecond)}
+	})
+	if failure > withdrawal/2 {
+		t.Errorf("the failed run has cost %d bytes, and the withdrawal %d", failure, withdrawal)
 	}
 }
