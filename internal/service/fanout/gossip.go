@@ -289,7 +289,8 @@ func (s *Service) receiveRelayed(packed []byte, in overlay.Inbound) error {
 	if !isRecent(h) {
 		return errExpired
 	}
-	m.Subscribed, m.KeepMs, m.ResentMs, m.AgeMs = false, 0, 0, max(m.AgeMs, inMilliseconds(time.Since(sentAt(h))), 1)
+	m.Subscribed, m.Repair = false, false // The signature does not cover these fields.
+	m.KeepMs, m.ResentMs, m.AgeMs = 0, 0, max(m.AgeMs, inMilliseconds(time.Since(sentAt(h))), 1)
 	in.From, in.Authenticated, in.Span = sender, true, nil
 	_, _, err = s.startHandler(in, m, h, false)
 	if errors.Is(err, ErrMaybeDuplicate) || errors.Is(err, errBacklog) {
