@@ -238,7 +238,7 @@ func TestDefaultsCoverEverySetting(t *testing.T) {
 	v := reflect.ValueOf(c)
 	mayBeEmpty := []string{
 		"Mirror", "MirrorOrigin", "MirrorShare", "Operator", "CertificateFile", "RevokedFile", "IPFS", "IPFSAuthFile", "Socket", "JoinTimeout", "Health", "Seed", "SeedFile", "Zone", "HTTP", "HTTPTokenFile", "HTTPGuests", "Admin", "AllowFile", "SwarmKeyFile", "FormerNetwork",
-		"EmptyRestrictions", "fileKeys", "UnknownVariables", "Private", "Join", "JoinFile", "SecretFile", "SecretOptional", "MaxUploadRate", "MaxDownloadRate",
+		"EmptyRestrictions", "EmptyFileVariable", "fileKeys", "UnknownVariables", "Private", "Join", "JoinFile", "SecretFile", "SecretOptional", "MaxUploadRate", "MaxDownloadRate",
 		"MaxPointerMemory", "MaxPointers", "MaxServerPointers", "MaxPointerBytes", "MaxPublished",
 		"MirrorOutageTrust", "MirrorOffline", "MirrorCredentials", "MirrorRegistries", "Proxy", "Stores", "setKeys",
 	}

@@ -98,6 +98,7 @@ func (src Sources) load(file string, named bool) (Config, error) {
 		return c, err
 	}
 	c.EmptyRestrictions = slices.Concat(inFile.empty, src.emptyVariables(), src.emptyFlags())
+	c.EmptyFileVariable = !named && src.isBlankVariable(variableName(fileKey))
 	c.normalize()
 	if inFile.formerNetwork != c.Network {
 		c.FormerNetwork = inFile.formerNetwork
@@ -322,13 +323,16 @@ func (src Sources) emptyFlags() (empty []string) {
 // emptyVariables names the environment variables of restrictions that are set, but empty.
 func (src Sources) emptyVariables() (empty []string) {
 	for _, key := range table.With(setting.Restricts) {
-		name := variableName(key)
-		isSet := slices.ContainsFunc(src.Environ, func(e string) bool { return strings.HasPrefix(e, name+"=") })
-		if isSet && isBlank(lookup(src.Environ, name)) {
+		if name := variableName(key); src.isBlankVariable(name) {
 			empty = append(empty, name)
 		}
 	}
 	return empty
+}
+
+func (src Sources) isBlankVariable(name string) bool {
+	isSet := slices.ContainsFunc(src.Environ, func(e string) bool { return strings.HasPrefix(e, name+"=") })
+	return isSet && isBlank(lookup(src.Environ, name))
 }
 
 // fromEnvironment reads the TAPESTRY_* variables. It strips quotes from the values, because

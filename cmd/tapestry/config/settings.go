@@ -27,6 +27,8 @@ type Config struct {
 	// EmptyRestrictions names the settings that would restrict access, but that a source sets to an
 	// empty value, such as "TAPESTRY_ALLOW_FILE".
 	EmptyRestrictions []string `koanf:"-"`
+	// EmptyFileVariable means that TAPESTRY_CONFIG is set, but empty, so that File is the default.
+	EmptyFileVariable bool `koanf:"-"`
 	// UnknownVariables names the ignored TAPESTRY_* variables, which resemble no setting.
 	UnknownVariables []string `koanf:"-"`
 	// Load expands the short forms.

@@ -51,12 +51,16 @@ type lastRun struct {
 	wasOpen      bool     // the overlay admitted any node
 }
 
+// listsInactive reports whether the last run has written inactive. Releases before 0.8.0 do not
+// know the list, and 0.8.0, which alone writes emptySettings, leaves an earlier one in place.
+func (r restrictionRecord) listsInactive() bool { return r.inactive != nil && r.emptySettings == nil }
+
 // lastRun interprets a record from the file. hasRun and hasHadSecret describe its directory.
 func (r restrictionRecord) lastRun(hasRun, hasHadSecret bool) (last lastRun) {
 	if len(r.emptySettings) > 0 {
 		return lastRun{wasOpen: true}
 	}
-	isExact := r.inactive != nil && r.emptySettings == nil // Release 0.8.0 leaves inactive outdated.
+	isExact := r.listsInactive()
 	keys := slices.Sorted(maps.Keys(r.values))
 	if r.requiresSecret {
 		keys = append(keys, secretKey)
@@ -86,15 +90,15 @@ type emptySetting struct {
 // widens reports whether the start may admit somebody whom the last run did not, although no
 // setting says so.
 func (e emptySetting) widens(last lastRun) bool {
+	isPresumed := slices.Contains(last.presumed, e.key)
 	switch {
-	case e.key == secretKey && e.isDeclared:
-		return false
-	case slices.Contains(last.restrictions, e.key):
+	case slices.Contains(last.restrictions, e.key): // A template may always have set private to false.
 		return true
-	case !e.leavesOpen || last.wasOpen:
-		return false
+	case isPresumed && e.key != secretKey: // If the last run lacked it, that has warned of it.
+		return true
 	}
-	return !e.isDeclared || slices.Contains(last.presumed, e.key)
+	// Nothing shows what an earlier run had, but an overlay is open only if the start says so.
+	return e.leavesOpen && !last.wasOpen && !e.isDeclared
 }
 
 // checkAccidents refuses a start only if it would admit somebody whom the last run did not, and no
@@ -111,6 +115,10 @@ func (p *plan) checkAccidents() error {
 			return err
 		}
 		file := record.fileOf(p.cfg.State, s.key)
+		if file != "" && p.cfg.EmptyFileVariable && record.files[s.key] != recordedPath(p.cfg) {
+			return fmt.Errorf("%w: %sCONFIG is empty, so %s is not read, which held the restriction %q, without which %s: "+
+				"give it a value; if that is intended, remove it", tapestry.ErrOption, config.Prefix, file, s.key, s.effect)
+		}
 		if fault := faultOf(file); fault != "" && !confirms(p.running.reload, s.key) {
 			return fmt.Errorf("%w: %s is %s, and held the restriction %q, without which %s: restore the file. "+
 				"If the change is intended, replace it with a file that has a comment, such as \"# no settings\"", tapestry.ErrOption, file, fault, s.key, s.effect)
@@ -134,8 +142,7 @@ func (p *plan) checkEmptySettings(s restriction, last lastRun) error {
 		if empty.leavesOpen {
 			effect, advice = "the overlay would be open to anyone who can reach it", "if the overlay is meant to be open, remove it"
 		}
-		empty.isDeclared = true
-		if !empty.widens(last) {
+		if declared := (emptySetting{key: empty.key, isDeclared: true}); !declared.widens(last) {
 			advice += ", or set private to false"
 		}
 		return fmt.Errorf("%w: %s is empty, so %s: give it a value; %s", tapestry.ErrOption, source, effect, advice)

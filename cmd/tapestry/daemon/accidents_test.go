@@ -19,19 +19,22 @@ import (
 // A site is a state directory in the working directory. Its daemon has flags besides config.yaml.
 type site struct {
 	*testing.T
-	flags map[string]any
+	flags   map[string]any
+	environ []string
 }
 
 func newSite(t *testing.T, flags map[string]any) site {
 	t.Chdir(t.TempDir())
-	s := site{t, map[string]any{"state": ".", "listen": "/ip4/127.0.0.1/tcp/0", "port_mapping": "false", "mirror_offline": "true"}}
+	s := site{T: t, flags: map[string]any{"state": ".", "listen": "/ip4/127.0.0.1/tcp/0", "port_mapping": "false", "mirror_offline": "true"}}
 	for key, value := range flags {
 		s.flags[key] = value
 	}
 	return s
 }
 
-func (s site) load() (config.Config, error) { return config.Load(config.Sources{Flags: s.flags}) }
+func (s site) load() (config.Config, error) {
+	return config.Load(config.Sources{Flags: s.flags, Environ: s.environ})
+}
 
 func (s site) write(text string) { saveFile(s.T, config.FileName, text) }
 
@@ -182,6 +185,23 @@ func TestEmptySettingOfDirectoryThatHasRun(t *testing.T) {
 	}
 }
 
+func TestEmptyPathOfConfigFile(t *testing.T) {
+	s := newSite(t, nil)
+	saveFile(t, "peers", onePeer)
+	s.write("allow_file: peers")
+	s.environ = []string{"TAPESTRY_CONFIG="}
+	s.expectStart("with the default file", "")
+	s.write("# nothing")
+	s.expectStart("which is edited", "access_widened")
+	saveFile(t, "named.yaml", "allow_file: peers")
+	s.environ = []string{"TAPESTRY_CONFIG=named.yaml"}
+	s.expectStart("with a named file", "")
+	s.environ = []string{"TAPESTRY_CONFIG="}
+	s.expectStart("its name is empty", "refused")
+	s.environ = nil
+	s.expectStart("its name is removed", "access_widened")
+}
+
 func TestRetiredConfigFileIsNotDemanded(t *testing.T) {
 	s := newSite(t, nil)
 	s.write("proxy: 127.0.0.1:0\nproxy_names: db")
@@ -318,7 +338,8 @@ func TestEmptySettingWidens(t *testing.T) {
 		{"open", file{inactive: {secretKey}}, false, token, false},
 		{"open, private earlier", file{inactive: {secretKey, list}, list: path}, true, onlyList, false},
 		{"secret", file{inactive: none, secretKey: {"required"}}, false, token, true},
-		{"secret, declared open", file{inactive: none, secretKey: {"required"}}, true, declared(token), false},
+		{"secret, declared open", file{inactive: none, secretKey: {"required"}}, true, declared(token), true},
+		{"0.9.0, perhaps with a secret, declared open", file{inactive: none}, true, declared(token), false},
 		{"secret, and a list remains", file{inactive: none, secretKey: {"required"}, list: path}, true, emptySetting{key: secretKey}, true},
 		{"list", file{inactive: {secretKey}, list: path}, false, onlyList, true},
 		{"list, declared open", file{inactive: {secretKey}, list: path}, false, declared(onlyList), true},
@@ -332,7 +353,7 @@ func TestEmptySettingWidens(t *testing.T) {
 		{"0.8.0, open with an empty setting", file{of080: {"join"}, list: path}, true, onlyList, false},
 		{"0.8.0 after a run without the list", file{of080: none, inactive: {list}, list: path}, false, declared(onlyList), true},
 		{"0.8.0 after a run without a secret", file{of080: none, inactive: {secretKey}}, true, token, true},
-		{"0.8.0, perhaps with the list, and a secret remains", file{of080: none, list: path}, true, listBeside, false},
+		{"0.8.0, perhaps with the list, and a secret remains", file{of080: none, list: path}, true, listBeside, true},
 		{"no record, open", file{}, false, token, false},
 	} {
 		last := decodeRestrictions(c.record).lastRun(c.record != nil, c.hasHadSecret)
