@@ -3,10 +3,12 @@ package share
 import (
 	"context"
 	"path/filepath"
+	"slices"
 
 	"github.com/ipfs/go-datastore"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 )
 
 // A desktop deletes the mount point of a disk that is unplugged. The disk then looks like a deleted
@@ -31,6 +33,30 @@ func (s *Service) noteMounts(ctx context.Context, table string, paths []string) 
 			points[point] = true
 		}
 	}
+	return s.saveMounts(ctx, points)
+}
+
+// noteMountsOf records the mount points above stored files, which releases up to 0.9.0 have not
+// done. It does not touch their disks, which may hang.
+func (s *Service) noteMountsOf(ctx context.Context, table string, items []content.Item) error {
+	mounted, dirs, points := parseMounts(table, "/"), map[string]bool{}, map[string]bool{}
+	for _, item := range items {
+		for dir := filepath.Dir(item.Name); !dirs[dir]; dir = filepath.Dir(dir) {
+			dirs[dir] = true
+		}
+	}
+	for _, point := range mounted {
+		if known, _ := s.store.mounts.Has(ctx, mountKey(point)); dirs[point] && !known { // saveMounts reports an error.
+			points[point] = true
+		}
+	}
+	if len(points) == 0 {
+		return nil
+	}
+	return s.saveMounts(ctx, points)
+}
+
+func (s *Service) saveMounts(ctx context.Context, points map[string]bool) error {
 	return commit(ctx, s.store.mounts, func(b datastore.Batch) error {
 		for point := range points { // unordered: the keys are independent
 			if err := b.Put(ctx, mountKey(point), nil); err != nil {
@@ -41,12 +67,18 @@ func (s *Service) noteMounts(ctx context.Context, table string, paths []string) 
 	})
 }
 
-// isUnplugged reports whether a directory above a file is absent, and has been a mount point. On a
-// system that does not list its mounts, any directory may have been one.
-func (s *Service) isUnplugged(ctx context.Context, name string, listsMounts bool) bool {
-	for dir := filepath.Dir(name); isAbsent(dir) && dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		wasMounted, err := s.store.mounts.Has(ctx, mountKey(dir))
-		if wasMounted || err != nil || !listsMounts {
+// isUnplugged reports whether a directory above a file has been a mount point, and is none in the
+// table. On a system that does not list its mounts, any absent directory may have been one.
+func (s *Service) isUnplugged(ctx context.Context, name, table string) bool {
+	if table == "" {
+		return isAbsent(filepath.Dir(name))
+	}
+	for dir := filepath.Dir(name); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if wasMounted, err := s.store.mounts.Has(ctx, mountKey(dir)); !wasMounted && err == nil {
+			continue
+		}
+		resolved, err := filepath.EvalSymlinks(dir)
+		if err != nil || !slices.Contains(parseMounts(table, resolved), resolved) {
 			return true
 		}
 	}

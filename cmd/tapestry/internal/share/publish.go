@@ -50,7 +50,7 @@ func (s *Service) publishPaths(ctx context.Context, q control.PublishRequest, mo
 		s.cfg.Log.Warn("could not record the mount points of published files", "error", err)
 	}
 	isObsolete := func(f sharedFile) bool {
-		return current[f.path] || (isDeleted(f.path) && !s.isUnplugged(ctx, f.path, mountTable != ""))
+		return current[f.path] || (isDeleted(f.path) && !s.isUnplugged(ctx, f.path, mountTable))
 	}
 	if err := s.withdrawFormer(ctx, s.unneeded(s.itemsOf(old.files(), isObsolete))); err != nil {
 		s.cfg.Log.Warn("could not withdraw the former versions of published files; will retry", "error", err)

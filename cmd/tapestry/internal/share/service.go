@@ -115,6 +115,9 @@ func (s *Service) restoreIndex(ctx context.Context) error {
 	if err := s.restoreShares(ctx); err != nil {
 		return err
 	}
+	if err := s.noteMountsOf(ctx, readMountTable(), s.index.Items()); err != nil {
+		s.cfg.Log.Warn("could not record the mount points of published files", "error", err)
+	}
 	go s.warnUnservable(kept)
 	if len(lost) > 0 {
 		go s.withdrawLost(lost)

@@ -2,6 +2,7 @@ package share
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -91,6 +92,29 @@ func TestPublishKeepsFilesOfUnpluggedDisk(t *testing.T) {
 			t.Errorf("the system lists mounts: %t; conditions: %v", listsMounts, missing)
 		}
 	}
+}
+
+// The files were published by a release that recorded no mounts, and the mount point has a marker.
+func TestPublishKeepsFilesBelowMarkedMountPoint(t *testing.T) {
+	const root = "/dev/a / ext4 rw 0 0\n"
+	f := newFileFixture(t)
+	dir, err := filepath.EvalSymlinks(f.dir)
+	f.must(err)
+	disk, away := filepath.Join(dir, "disk"), filepath.Join(t.TempDir(), "disk")
+	publish := func() {
+		_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{dir}}, root)
+		f.must(err)
+	}
+	f.must(os.Mkdir(disk, 0o700))
+	f.write("disk/b", "b", longAgo)
+	publish()
+	f.must(f.s.noteMountsOf(t.Context(), root+"/dev/b "+strings.ReplaceAll(disk, " ", `\040`)+" vfat rw 0 0\n", f.s.Items()))
+	f.must(errors.Join(os.Rename(disk, away), os.Mkdir(disk, 0o700)))
+	f.write("disk/not-mounted", "marker", longAgo)
+	publish()
+	f.must(errors.Join(os.RemoveAll(disk), os.Rename(away, disk)))
+	f.s.sweep(t.Context())
+	f.want("b")
 }
 
 func TestSweep(t *testing.T) {
