@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -72,6 +73,12 @@ func inspectRuntimes(o pullers.Options, listen string) (all []doctor.Runtime) {
 		inspect := func(address string) doctor.Runtime {
 			o.Mirror = address
 			report, err := p.Inspect(o)
+			if report.Problem != nil {
+				install := "mirror install " + p.Name
+				for i, fix := range report.Problem.Fix {
+					report.Problem.Fix[i] = strings.Replace(fix, install, install+locationOf(o).flags(), 1)
+				}
+			}
 			return doctor.Runtime{Report: report, Name: p.Name, Address: address, Err: err}
 		}
 		r := inspect(addresses[0])

@@ -101,6 +101,9 @@ func (c *cli) hint(err error) string {
 	case control.Unknown:
 		return "the object may still exist: try again, or trace the lookup with: tapestry explain GUID"
 	case control.Timeout:
+		if strings.Contains(err.Error(), "repair the disk") { // A longer timeout would not help.
+			return ""
+		}
 		return "try again, or increase --timeout"
 	case control.Limit:
 		return "raise the limit on the node that refused, or withdraw objects; tapestry status shows what a node uses"

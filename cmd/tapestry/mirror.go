@@ -115,7 +115,13 @@ The exit code is 1 if the runtime will not use the mirror; the message says what
 
 func (c *cli) mirrorUninstall() *cobra.Command {
 	var o pullers.Options
-	cmd := runtimeCommand("uninstall", &o, func(_ context.Context, p pullers.Puller) error { return c.uninstall(p, o) })
+	var cmd *cobra.Command
+	cmd = runtimeCommand("uninstall", &o, func(_ context.Context, p pullers.Puller) error {
+		if !cmd.Flags().Changed("root") {
+			o = atSavedLocation(p, o)
+		}
+		return c.uninstall(p, o)
+	})
 	cmd.Short = "Remove the mirror from a container runtime's configuration"
 	cmd.Long = `Restore a container runtime's configuration from the backup that "install" made. In a file that
 was edited since, only the mirror's entries are removed.`
@@ -137,12 +143,14 @@ func (c *cli) install(p pullers.Puller, o pullers.Options) error {
 }
 
 func (c *cli) uninstall(p pullers.Puller, o pullers.Options) error {
-	o = atSavedLocation(p, o)
 	r, err := p.Revert(o)
 	if err != nil {
 		return err
 	}
 	forgetLocation(p, o)
+	if other := savedLocation(p); !other.isDefault() {
+		r.Notes = append(r.Notes, "the mirror has also been installed with"+other.flags()+"; repeat that to uninstall it there")
+	}
 	return c.printReport(r, p.Next)
 }
 

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"strings"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/pullers"
@@ -35,6 +36,21 @@ func locationOf(o pullers.Options) runtimeLocation {
 }
 
 func (l runtimeLocation) isDefault() bool { return reflect.ValueOf(l).IsZero() }
+
+// flags returns the flags that select l, each after a space.
+func (l runtimeLocation) flags() (text string) {
+	add := func(name, value string) {
+		if value != "" {
+			text += " --" + name + " '" + strings.ReplaceAll(value, "'", `'\''`) + "'"
+		}
+	}
+	add("root", l.Root)
+	for _, dir := range l.HostsDirs {
+		add("hosts-dir", dir)
+	}
+	add("containerd-config", l.ContainerdConfig)
+	return text
+}
 
 // locationFile returns the path of a runtime's saved location, or "" if the user has no home. It is
 // outside the state directory, which may belong to another user.
