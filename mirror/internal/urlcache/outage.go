@@ -34,7 +34,7 @@ func standIns(o outage) (allowed []representation) {
 			continue
 		case e.Status != http.StatusOK && (e.volatile || outdated):
 			continue
-		case e.Status == 0: // The origin has forbidden to store a later response.
+		case e.Status == 0: // Nothing is pinned, or the origin has forbidden to store this response.
 			return allowed
 		case e.Status == http.StatusUnauthorized && o.withheld: // It might have accepted the password.
 			return allowed
@@ -68,12 +68,15 @@ const peerTimeout = time.Minute
 // awaitStale is like serveStale, but waits for a slow peer, because there is no other source.
 func (u *request) awaitStale() bool {
 	backoff := peerBackoff
-	for !u.serveStale() {
+	for {
+		served := u.serveStale()
+		if served {
+			return true
+		}
 		if !u.peerMayHelp() || !job.Sleep(u.Context(), backoff.Next()) {
 			return false
 		}
 	}
-	return true
 }
 
 // peerMayHelp reports whether a peer announces what serveStale has not received.
@@ -87,8 +90,11 @@ func (u *request) peerMayHelp() bool {
 func (u *request) serveStale() bool {
 	c := u.cache
 	u.missing = nil
-	if u.withheld != nil && u.serveStaleWithPassword() {
-		return true
+	if u.withheld != nil {
+		served := u.serveStaleWithPassword()
+		if served {
+			return true
+		}
 	}
 	if u.Method == http.MethodHead {
 		u.add(load(c.Records, u.headName()))
