@@ -68,16 +68,17 @@ func (r *Router) resendPendingTo(e env.Env, removed idspace.ID) {
 	}
 }
 
-// OnDown handles the loss of a neighbor, before OnChanged. One that leaves still answers the
-// application messages that are on their way to it, so these wait for their acknowledgements.
-// Rerouting would end in a refusal that cannot tell whether they were delivered.
+// OnDown handles the loss of a neighbor, before OnChanged. One that leaves still delivers or
+// forwards the application messages that are on their way to it, so these wait for their
+// acknowledgements. A rerouted copy could be refused before the original's reply arrives, which
+// ends the call as possibly delivered, or be delivered a second time by the key's new root.
 func (r *Router) OnDown(d *env.Down) {
 	if d.Why != env.Left {
 		return
 	}
 	for _, tx := range r.unacked.sentTo(d.Peer) {
 		t := r.unacked.byTx[tx]
-		t.crossedLeave = t.msg.BodyKind == wire.BodyKind_BODY_MESSAGE && !t.msg.Reply && wire.ID(t.msg.Key) == d.Peer
+		t.crossedLeave = t.msg.BodyKind == wire.BodyKind_BODY_MESSAGE && !t.msg.Reply
 	}
 }
 
