@@ -34,6 +34,10 @@ type listeningNetwork struct {
 
 func (n listeningNetwork) ListenAddresses() []multiaddr.Multiaddr { return tcpAddrs(n.listen) }
 
+func (listeningNetwork) ResourceManager() network.ResourceManager {
+	return new(network.NullResourceManager)
+}
+
 func tcpAddrs(ips string) (all []multiaddr.Multiaddr) {
 	for ip := range strings.FieldsSeq(ips) {
 		all = append(all, multiaddr.StringCast("/ip4/"+ip+"/tcp/1"))
