@@ -173,6 +173,20 @@ func TestOutageBringsLatestOfVariant(t *testing.T) {
 	})
 }
 
+// A client with a token may have the public response, but then the latest one.
+func TestOutageBringsLatestPublicResponse(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newWeb()
+		f := origin.add("/f", webFile{size: 100, validator: "date", cacheControl: "public"})
+		all := webCluster(t, 2, origin)
+		all[0].fetch("GET", "/f", nil)
+		origin.set(func() { f.changes = append(f.changes, time.Now()) })
+		all[1].expectText(t, nil, string(origin.current("/f")))
+		origin.set(func() { origin.down = true })
+		all[0].expectText(t, customer("a"), string(origin.current("/f")))
+	})
+}
+
 // What the mirror cannot serve costs one request each, and the clients do not wait for each other.
 func TestURLThatIsNotCached(t *testing.T) {
 	bubble(t, func(t *testing.T) {

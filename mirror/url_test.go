@@ -1,6 +1,7 @@
 package mirror_test
 
 import (
+	"cmp"
 	"compress/gzip"
 	"context"
 	"fmt"
@@ -273,10 +274,12 @@ func TestIndexLinksToMirror(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				m := webCluster(t, 1, nil, func(cfg *mirror.Config) { cfg.Transport = gzippedIndex(c.index) })[0]
 				got := m.fetch("GET", c.uri, http.Header{"Accept": {c.accept}, "User-Agent": {c.agent}, "Accept-Encoding": {"gzip"}, "Authorization": {"secret"}})
-				if c.want != "" {
-					checkBody(t, "the index", got, []byte(c.want))
-				} else if got.Header().Get("Content-Encoding") != "gzip" {
-					t.Errorf("it is rewritten: %q", got.Body)
+				decoded, err := gzip.NewReader(got.Body)
+				if err != nil || got.Header().Get("Content-Encoding") != "gzip" {
+					t.Fatal(err, got.Header())
+				}
+				if index, err := io.ReadAll(decoded); err != nil || string(index) != cmp.Or(c.want, c.index) {
+					t.Errorf("got %q, %v", index, err)
 				}
 			})
 		})

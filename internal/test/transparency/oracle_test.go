@@ -182,6 +182,7 @@ func (h *history) checkCopies(q request, allServed bool) {
 	}
 	reusable := f.Validator != "none" || (f.says("max-age=30") && f.Host == public && f.Redirect == "")
 	inTime := f.FirstByte < time.Second && f.Transfer <= time.Second && len(h.mirrors) == hosts
+	inTime = inTime && h.peers != "slow" // A host turns to an origin that is much faster than its peer.
 	states, _ := h.origins.snapshot()
 	// Clients do not wait for each other if the latest response was a refusal.
 	wasRefused := slices.ContainsFunc(states, func(s state) bool { return s.gone[f] || (f.Host == company && s.revoked != "") })

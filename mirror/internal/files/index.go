@@ -3,6 +3,7 @@ package files
 import (
 	"bytes"
 	"compress/gzip"
+	"errors"
 	"io"
 	"net/http"
 	"net/url"
@@ -88,7 +89,6 @@ func (w *indexWriter) WriteHeader(status int) {
 		return
 	}
 	w.missing, _ = strconv.ParseInt(h.Get("Content-Length"), 10, 64)
-	h.Del("Content-Encoding")
 	h.Del("Content-Length")
 	if tag := h.Get("Etag"); strings.HasPrefix(tag, `"`) {
 		h.Set("Etag", "W/"+tag)
@@ -97,7 +97,7 @@ func (w *indexWriter) WriteHeader(status int) {
 	from, to := io.Pipe()
 	w.arriving, w.done = to, make(chan error, 1)
 	go func() {
-		err := w.rewrite(from, coding)
+		err := w.recode(from, coding)
 		from.CloseWithError(err)
 		w.done <- err
 	}()
@@ -134,15 +134,42 @@ func (w *indexWriter) finish() {
 	}
 }
 
-// rewrite sends the decoded index with links to the mirror. It holds back only the bytes that may
-// begin a link.
-func (w *indexWriter) rewrite(index io.Reader, coding string) (err error) {
-	if coding != "" {
-		if index, err = gzip.NewReader(index); err != nil {
-			return err
-		}
-	}
+// recode sends the rewritten index in its coding. Whenever it has to wait for more, the client gets
+// what there is. With gzip that is at least an empty block, although the decoder may have nothing
+// yet.
+func (w *indexWriter) recode(index io.Reader, coding string) error {
 	flusher := http.NewResponseController(w.ResponseWriter)
+	if coding == "" {
+		return w.rewrite(w.ResponseWriter, flushingReader{index, flusher.Flush})
+	}
+	// The client is near, so compressing would only take time.
+	encoded, _ := gzip.NewWriterLevel(w.ResponseWriter, gzip.NoCompression)
+	flush := func() error { return errors.Join(encoded.Flush(), flusher.Flush()) }
+	decoded, err := gzip.NewReader(flushingReader{index, flush})
+	if err != nil {
+		return err
+	}
+	if err := w.rewrite(encoded, decoded); err != nil {
+		return err
+	}
+	return encoded.Close()
+}
+
+// A flushingReader calls flush before each read.
+type flushingReader struct {
+	io.Reader
+	flush func() error
+}
+
+// Read implements io.Reader.
+func (r flushingReader) Read(p []byte) (int, error) {
+	_ = r.flush() // The client's absence shows in Write.
+	return r.Reader.Read(p)
+}
+
+// rewrite copies an index with links to the mirror. It holds back only the bytes that may begin a
+// link.
+func (w *indexWriter) rewrite(to io.Writer, index io.Reader) error {
 	held := make([]byte, 0, 32*maxLink)
 	for {
 		n, err := index.Read(held[len(held):cap(held)])
@@ -153,7 +180,7 @@ func (w *indexWriter) rewrite(index io.Reader, coding string) (err error) {
 		}
 		text, used := w.replaceLinks(held, end)
 		held = append(held[:0], held[used:]...)
-		if _, gone := w.ResponseWriter.Write(text); gone != nil {
+		if _, gone := to.Write(text); gone != nil {
 			return gone
 		}
 		if err == io.EOF {
@@ -162,7 +189,6 @@ func (w *indexWriter) rewrite(index io.Reader, coding string) (err error) {
 		if err != nil {
 			return err
 		}
-		_ = flusher.Flush() // as above
 	}
 }
 

@@ -52,6 +52,29 @@ func TestIndexFlows(t *testing.T) {
 	})
 }
 
+// The decoder returns nothing before the end of a block.
+func TestCompressedIndexFlows(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var zipped bytes.Buffer
+		zipper := gzip.NewWriter(&zipped)
+		io.WriteString(zipper, strings.Repeat("an index ", 100))
+		zipper.Close()
+		w, got := newTestWriter(&formats[0], http.Header{"Content-Encoding": {"gzip"}})
+		defer w.finish()
+		w.WriteHeader(http.StatusOK)
+		for i, b := range zipped.Bytes() {
+			synctest.Wait()
+			before := got.Body.Len()
+			w.Write([]byte{b})
+			synctest.Wait()
+			if got.Body.Len() == before {
+				t.Errorf("the client gets nothing after byte %d", i)
+			}
+		}
+	})
+}
+
 func TestIncompleteIndexIsAborted(t *testing.T) {
 	t.Parallel()
 	var zipped bytes.Buffer

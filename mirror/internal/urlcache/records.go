@@ -171,7 +171,8 @@ func (u *request) latest() (latest representation) {
 
 // borrowable returns the names of the public responses that a client with credentials may check.
 func (u *request) borrowable() []blobs.Digest {
-	if !u.hasCredentials || u.latest().hasBody() {
+	latest := u.latest()
+	if !u.hasCredentials || (latest.hasBody() && !latest.borrowed) {
 		return nil
 	}
 	return []blobs.Digest{u.nameOf(publicRecord, u.anonymous, ""), u.nameOf(resourceRecord, u.anonymous, "")}
