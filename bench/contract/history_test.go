@@ -37,7 +37,8 @@ import (
 // history, tapestry must pass too.
 func TestHistoriesBesideKadDHT(t *testing.T) {
 	t.Parallel()
-	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 2, 200)), func(t *testing.T, seed uint64) {
+	seeds := append(sizetest.Search(t, 1, sizetest.Of(1, 2, 200)), sizetest.Regressions[uint64](4313011)...)
+	sizetest.EachSeed(t, seeds, func(t *testing.T, seed uint64) {
 		p := newPlan(seed)
 		ours := play(t, p, constructors["tapestry"])
 		if len(ours) == 0 {
@@ -87,6 +88,7 @@ type instance struct {
 	router    plugin
 	key, addr int         // indexes in the network
 	provides  atomic.Bool // its own content
+	started   time.Time   // when it made its router; valid if it provides
 }
 
 // An echoStream is a stream of the program's own, to a peer whose address is permanent.
@@ -248,6 +250,7 @@ func (h *history) startRouter(i, count int) {
 	}
 	router, _, err := h.new(in.Host, s)
 	in.router = must(router, err)
+	in.started = time.Now()
 	h.Cleanup(func() { router.Close() })
 	if s.auto {
 		emitter := must(in.EventBus().Emitter(new(hostevent.EvtLocalReachabilityChanged)))
@@ -281,7 +284,9 @@ func (h *history) checkFirstCalls(in *instance, peers []*instance) {
 	ctx, cancel := context.WithTimeout(h.Context(), callTimeout)
 	defer cancel()
 	for _, other := range peers {
-		if other.provides.Load() && !h.finds(ctx, in, other, cidOf(h.T, string(other.ID()))) {
+		// No packet can have announced the protocol of a router that has started at this instant.
+		isAnnounced := other.provides.Load() && time.Since(other.started) > 0
+		if isAnnounced && !h.finds(ctx, in, other, cidOf(h.T, string(other.ID()))) {
 			h.fail("first calls", "a program does not find the content of the peer that it has dialed")
 		}
 	}
