@@ -493,6 +493,7 @@ func (h *history) openStreams() {
 		}
 		from.ConnManager().Protect(to.ID(), "echo")
 		to.ConnManager().Protect(from.ID(), "echo")
+		time.Sleep(100 * time.Millisecond) // bubble: the caller's; an earlier trim reaches both ends
 		from.Peerstore().AddAddrs(to.ID(), to.info().Addrs, peerstore.PermanentAddrTTL)
 		s := must(from.NewStream(h.Context(), to.ID(), echoProtocol))
 		h.streams = append(h.streams, echoStream{must(s, echo(s)), from, to})
