@@ -5,6 +5,7 @@ package transparency
 import (
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -67,3 +68,6 @@ type acceptedConn struct{ net.Conn }
 
 // LocalAddr implements net.Conn.
 func (acceptedConn) LocalAddr() net.Addr { return mirrorAddr }
+
+// ReadFrom implements io.ReaderFrom, as a TCP connection does. net/http buffers more without it.
+func (c acceptedConn) ReadFrom(r io.Reader) (int64, error) { return io.Copy(c.Conn, r) }

@@ -189,6 +189,8 @@ func (c *counted) ReadFrom(r io.Reader) (n int64, err error) {
 	defer func() { c.bytes += n }()
 	if limited, ok := r.(*io.LimitedReader); ok { // as http.ServeContent passes it
 		if arriving, ok := limited.R.(*fallbackReader); ok {
+			// Until the header is sent, net/http buffers short writes, and a slow body would seem to hang.
+			_ = http.NewResponseController(c.ResponseWriter).Flush() // The client's absence shows in Write.
 			n, err = arriving.CopyN(c.ResponseWriter, limited.N)
 			if limited.N -= n; !errors.Is(err, blobs.ErrNoRoom) {
 				return n, err
