@@ -162,8 +162,11 @@ func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // isAddressed reports whether the absolute URI of r names the mirror, as it does if a client with a
 // proxy is also configured for the mirror. Other servers have paths such as /v2/ too.
 func (m *Mirror) isAddressed(r *http.Request) bool {
-	local, isTCP := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	addr := r.Context().Value(http.LocalAddrContextKey)
+	local, isTCP := addr.(*net.TCPAddr)
 	switch {
+	case addr == nil: // The request is not from the network, so a program has passed it to the mirror.
+		return isRoute(r.URL.Path)
 	case !m.acceptsHost(r):
 		return false
 	case files.IsURL(r.URL.Path) && r.URL.Port() != "": // The path names its origin, and a NAT may have changed the port.
@@ -175,6 +178,10 @@ func (m *Mirror) isAddressed(r *http.Request) bool {
 	}
 	addrs, _ := net.DefaultResolver.LookupIP(r.Context(), "ip", r.URL.Hostname()) // An unknown name is another's.
 	return slices.ContainsFunc(addrs, local.IP.Equal)
+}
+
+func isRoute(path string) bool {
+	return files.IsURL(path) || slices.ContainsFunc([]string{"/v2/", hub.Prefix + "/", files.Prefix}, func(p string) bool { return strings.HasPrefix(path, p) })
 }
 
 // localSuffixes end the names that cannot be registered in the public DNS.
