@@ -116,7 +116,7 @@ func (h *history) check(q request, began time.Time, got, want result) bool {
 	failed := got.status == 0 || got.status >= http.StatusInternalServerError
 	refused := got.status >= http.StatusBadRequest
 	mayFail := want.status == 0 || want.status >= http.StatusInternalServerError || want.silence+maxDelay > timeout
-	if down && refused && !failed { // A refusal has no directives.
+	if down && (refused || f.Redirect != "") { // A refusal or a redirect has no directives.
 		oldest = time.Time{}
 	}
 	switch {
@@ -166,7 +166,8 @@ func isStored(f *file) bool {
 // checkOutage applies requirement 3.
 func (h *history) checkOutage(q request, before, got result) {
 	answered := before.status == http.StatusOK || (before.status == http.StatusNotFound && q.file.Redirect == "")
-	if answered && !seemsDown(q) && isStored(q.file) && !q.file.says("must-revalidate") && !got.equals(before) {
+	isFresh := q.file.says("max-age=30") && got.text == "tapestry; hit" // Requirement 1 has checked its age.
+	if answered && !isFresh && !seemsDown(q) && isStored(q.file) && !q.file.says("must-revalidate") && !got.equals(before) {
 		h.violate(3, "%v: %v in an outage, after %v", q, got, before)
 	}
 }

@@ -59,7 +59,7 @@ type Cache struct {
 	turns       sync.Map                                  // a channel that is closed when the turn ends
 	headers     *recent.Map[blobs.Digest, representation] // the latest response, if its body is not stored
 	unshared    *recent.Map[blobs.Digest, struct{}]       // the latest response was of no use to others
-	changedLate *recent.Map[blobs.Digest, struct{}]       // an abandoned check has shown another version
+	changedLate *recent.Map[blobs.Digest, time.Duration]  // how long an abandoned check took to show another version
 
 	challenged *recent.Map[challenge, struct{}]
 	silent     *recent.Map[string, time.Time]   // since when a host has answered no check
@@ -78,7 +78,7 @@ func New(group *job.Group, cfg Config) *Cache {
 		challenged:  recent.NewMap[challenge, struct{}](maxEntries, 24*time.Hour),
 		silent:      recent.NewMap[string, time.Time](maxEntries, time.Minute),
 		heads:       recent.NewMap[string, headSupport](maxEntries, time.Minute),
-		changedLate: recent.NewMap[blobs.Digest, struct{}](maxEntries, 24*time.Hour),
+		changedLate: recent.NewMap[blobs.Digest, time.Duration](maxEntries, 24*time.Hour),
 		advised:     recent.NewMap[string, struct{}](maxEntries, 24*time.Hour),
 	}
 }

@@ -102,6 +102,7 @@ func (u *request) remember(e representation) {
 		c.store(u.replacedName(old.Variant, old.Target), old)
 	}
 	c.store(u.name, e)
+	c.changedLate.Remove(u.name)
 	if latest, ok := c.headers.Get(u.name); ok && !latest.time.After(e.time) {
 		c.headers.Remove(u.name)
 	}

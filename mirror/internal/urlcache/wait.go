@@ -29,9 +29,6 @@ var hasShortTimeout = regexp.MustCompile(`^(pip|poetry)/`)
 
 // standInTime returns when a stored response stands in for a check that is sent at the given time.
 func (u *request) standInTime(sent time.Time) time.Time {
-	if u.cache.changedLate.Has(u.name) { // Otherwise a slow origin's change would never show.
-		return sent.Add(lateTimeout)
-	}
 	timeout := silenceTimeout
 	if hasShortTimeout.MatchString(u.UserAgent()) {
 		timeout = shortSilenceTimeout
@@ -40,7 +37,10 @@ func (u *request) standInTime(sent time.Time) time.Time {
 	if silent, ok := u.cache.silent.Get(u.Target.Host); ok && silent.Before(since) {
 		since = silent
 	}
-	return sent.Add(max(since.Add(timeout).Sub(sent), minCheckTimeout))
+	// If a change has come too late for the previous client, this one waits for it, or it would
+	// never show.
+	took, _ := u.cache.changedLate.Get(u.name)
+	return sent.Add(max(since.Add(timeout).Sub(sent), minCheckTimeout, min(took+took/4, lateTimeout)))
 }
 
 // noteSilence records that the origin has not responded to a check from the given time. An origin
@@ -137,7 +137,7 @@ func (u *request) noteLate(r reply) {
 	case origin.Denied(r.err), origin.Missing(r.err):
 		u.note(representation{Status: origin.Status(r.err), time: r.sent})
 	case r.err == nil && r.StatusCode != http.StatusNotModified:
-		u.cache.changedLate.Put(u.name, struct{}{})
+		u.cache.changedLate.Put(u.name, time.Since(r.sent))
 	}
 }
 
