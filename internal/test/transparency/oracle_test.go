@@ -135,7 +135,7 @@ func (h *history) check(q request, began time.Time, got, want result) bool {
 // pip.
 func seemsDown(q request) bool {
 	timeout := min(timeouts[q.header.Get("User-Agent")]-5*time.Second, 25*time.Second)
-	return q.file.FirstByte+maxDelay > timeout
+	return q.file.FirstByte+maxDelay >= timeout
 }
 
 // isPublicCopy reports whether a client with an account has got, in an outage, what an origin has

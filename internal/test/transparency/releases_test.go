@@ -73,21 +73,20 @@ func playReleases(t *testing.T, seed uint64) (all []outcome) {
 
 // compare describes what is clearly worse than with the releases, by a name that other runs share.
 func compare(current outcome, releases []outcome) map[string]string {
-	losses, waitsLonger := map[string]string{}, 0
+	losses, slower := map[string]string{}, map[string]int{}
 	for i, old := range releases {
 		for class, sum := range sumTimes(current, old) {
-			slack := time.Duration(sum.count) * 100 * ms
-			if current.crashed { // The releases differ in which request is the first to meet the dead peer.
+			slack := time.Second + time.Duration(sum.count)*100*ms // A host learns an origin's habits once.
+			if current.crashed {                                   // The releases differ in which request is the first to meet the dead peer.
 				slack += 4 * time.Second
 			}
 			if sum.current <= sum.old*3/2+slack {
 				continue
 			}
-			// Release 0.8.0 took a slow origin for down, so only a loss against all releases counts.
-			if class == slowOrigin {
-				waitsLonger++
-			}
-			if class != slowOrigin || waitsLonger == len(releases) {
+			// Release 0.8.0 was quicker where it was wrong: it took a slow origin for down, and did not
+			// ask its peers for a small file. There, only a loss against all releases counts.
+			slower[class]++
+			if (class != slowOrigin && class != "request") || slower[class] == len(releases) {
 				losses[fmt.Sprintf("%s, against release %d", class, i)] = fmt.Sprintf("%d took %v instead of %v", sum.count, sum.current, sum.old)
 			}
 		}

@@ -61,10 +61,10 @@ type Cache struct {
 	unshared    *recent.Map[blobs.Digest, struct{}]       // the latest response was of no use to others
 	changedLate *recent.Map[blobs.Digest, time.Duration]  // how long an abandoned check took to show another version
 
-	challenged *recent.Map[challenge, struct{}]
-	silent     *recent.Map[string, time.Time]   // since when a host has answered no check
-	heads      *recent.Map[string, headSupport] // by host
-	advised    *recent.Map[string, struct{}]    // hosts that the log has named
+	challenged              *recent.Map[challenge, struct{}]
+	silent                  *recent.Map[string, time.Time] // since when a host has answered no check
+	refusesHead, slowAtHead *recent.Map[server, struct{}]  // the latter also if it is down
+	advised                 *recent.Map[string, struct{}]  // hosts that the log has named
 }
 
 const maxEntries = 10_000 // of each map
@@ -77,7 +77,8 @@ func New(group *job.Group, cfg Config) *Cache {
 		unshared:    recent.NewMap[blobs.Digest, struct{}](maxEntries, time.Minute),
 		challenged:  recent.NewMap[challenge, struct{}](maxEntries, 24*time.Hour),
 		silent:      recent.NewMap[string, time.Time](maxEntries, time.Minute),
-		heads:       recent.NewMap[string, headSupport](maxEntries, time.Minute),
+		refusesHead: recent.NewMap[server, struct{}](maxEntries, time.Hour),
+		slowAtHead:  recent.NewMap[server, struct{}](maxEntries, time.Minute),
 		changedLate: recent.NewMap[blobs.Digest, time.Duration](maxEntries, 24*time.Hour),
 		advised:     recent.NewMap[string, struct{}](maxEntries, 24*time.Hour),
 	}

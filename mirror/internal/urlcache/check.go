@@ -70,6 +70,14 @@ func (u *request) send(ctx context.Context, method string) reply {
 // change.
 const headTimeout = time.Second
 
+// A server is an origin, or all targets of its redirects, whose URLs may be signed for GET alone.
+type server struct {
+	host       string
+	redirected bool
+}
+
+func (u *request) serverOf(e representation) server { return server{u.Target.Host, e.Target != ""} }
+
 // checkHead serves this host's copy if the origin confirms it, and reports whether it has. A GET
 // would bring each host a new version from the origin, although a peer may have that.
 func (u *request) checkHead() bool {
@@ -81,10 +89,10 @@ func (u *request) checkHead() bool {
 	switch {
 	case r.err == nil:
 		r.Body.Close()
-	case ctx.Err() != nil:
-		u.cache.heads.Put(u.Target.Host, headIsSlow)
+	case origin.Unavailable(r.err) && !origin.RejectsHead(r.err):
+		u.cache.slowAtHead.Put(u.serverOf(u.latest()), struct{}{})
 	case !origin.Missing(r.err) && origin.Status(r.err) != http.StatusUnauthorized:
-		u.cache.heads.Put(u.Target.Host, headFails)
+		u.cache.refusesHead.Put(u.serverOf(u.latest()), struct{}{})
 	}
 	if r.err != nil || r.asked == nil {
 		return false

@@ -22,15 +22,6 @@ const (
 	serveStale                 // the origin has failed
 )
 
-// A headSupport is how an origin has recently responded to a HEAD.
-type headSupport int
-
-const (
-	headWorks  headSupport = iota
-	headFails              // a GET checks this host's copy
-	headIsSlow             // asking the peers adds little to the origin's delay
-)
-
 // A situation is what a request knows.
 type situation struct {
 	method       string
@@ -44,7 +35,7 @@ type situation struct {
 
 	private  bool // peers are believed
 	unshared bool // the resource has just been of no use to others
-	head     headSupport
+	noHead   bool // the origin has recently refused a HEAD, or been slow at one
 
 	hadTurn, sentHead, askedPeers, awaitedElected, failed bool
 }
@@ -67,9 +58,9 @@ func decide(s situation) action {
 		return serveChecked
 	case shared && !s.hadTurn:
 		return awaitTurn
-	case checkable && s.private && shared && !s.sentHead && s.head == headWorks:
+	case checkable && s.private && shared && !s.sentHead && !s.noHead:
 		return checkHead
-	case checkable && (!shared || s.head == headFails):
+	case checkable && (!shared || (s.noHead && s.latest.isFollowable())): // A new version has an election of its own.
 		return check
 	case held && !checkable && s.latest.Lifetime == 0: // Every request needs the origin's body.
 		return check

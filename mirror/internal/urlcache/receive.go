@@ -29,7 +29,7 @@ func treat(r *http.Request, status int, e representation) treatment {
 		return relayPart
 	case wanted != http.StatusOK:
 		return dropBody
-	case e.isResumable() && e.Size > cache.SmallBlob && isWhole(r.Header):
+	case e.isFollowable() && isWhole(r.Header):
 		return shareBody
 	}
 	return storeBody

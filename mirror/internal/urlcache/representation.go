@@ -10,6 +10,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/httpcache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
@@ -93,6 +94,9 @@ func (e representation) isWithinLifetime(t time.Time) bool {
 
 // isResumable reports whether hosts can download e in parts, from each other and from the origin.
 func (e representation) isResumable() bool { return e.Validator != "" && e.Size >= 0 }
+
+// isFollowable reports whether other hosts can follow a download of e as it arrives.
+func (e representation) isFollowable() bool { return e.isResumable() && e.Size > cache.SmallBlob }
 
 // hasBody reports whether the body of e can be had without asking the origin which is current.
 func (e representation) hasBody() bool {
