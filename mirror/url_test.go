@@ -352,7 +352,7 @@ func TestURLAtHangingBackend(t *testing.T) {
 	})
 }
 
-// A host that has a file waits for no peer, unless the file is small and the origin refuses a HEAD.
+// A host that has a file waits for no peer.
 func TestCheckedHitAsksOnlyOrigin(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		origin := newWeb()
@@ -361,8 +361,8 @@ func TestCheckedHitAsksOnlyOrigin(t *testing.T) {
 		all := clusterOn(t, far, 3, nil, func(_ int, cfg *mirror.Config) {
 			cfg.Transport, cfg.Private, cfg.Origins = origin, true, []string{"files.example"}
 		})
-		for i, f := range []webFile{{validator: "etag"}, {validator: "weak", cacheControl: "max-age=1"}, {validator: "none"}, {validator: "date", head: 405, size: 300_000}} {
-			f.size = max(f.size, 1000)
+		for i, f := range []webFile{{validator: "etag"}, {validator: "weak", cacheControl: "max-age=1"}, {validator: "none"}, {validator: "date"}} {
+			f.size = 1000
 			uri := fmt.Sprint("/", i)
 			origin.add(uri, f)
 			for _, m := range all {

@@ -101,7 +101,7 @@ func (h *history) check(q request, began time.Time, got, want result) bool {
 	h.t.Logf("%v: %v; directly %v", q, got, want)
 	f, timeout := q.file, timeouts[q.header.Get("User-Agent")]
 	_, outage := h.origins.snapshot()
-	down := outage != working || seemsDown(q)
+	down := outage != working || h.seemsDown(q)
 	if q.scheme == "Basic" && f.Host == company && !h.marked { // The origin must ask for the password first.
 		want.silence += f.FirstByte + maxDelay
 	}
@@ -133,7 +133,12 @@ func (h *history) check(q request, began time.Time, got, want result) bool {
 
 // seemsDown reports whether the guide may take a slow origin for down: after 25 s, or 10 s with
 // pip.
-func seemsDown(q request) bool {
+// Once it has been silent that long for another file, that takes 3 s.
+func (h *history) seemsDown(q request) bool {
+	hangs := func(f *file) bool { return f.Host == q.file.Host && f.FirstByte > 30*time.Second }
+	if q.file.FirstByte >= 3*time.Second && slices.ContainsFunc(h.origins.files, hangs) {
+		return true
+	}
 	timeout := min(timeouts[q.header.Get("User-Agent")]-5*time.Second, 25*time.Second)
 	return q.file.FirstByte+maxDelay >= timeout
 }
@@ -165,9 +170,11 @@ func isStored(f *file) bool {
 
 // checkOutage applies requirement 3.
 func (h *history) checkOutage(q request, before, got result) {
-	answered := before.status == http.StatusOK || (before.status == http.StatusNotFound && q.file.Redirect == "")
+	// A 404 without the withheld password does not hide what the origin has given to that password.
+	mayBeWithheld := q.scheme == "Basic" && q.account != "" && q.form == byPath
+	answered := before.status == http.StatusOK || (before.status == http.StatusNotFound && q.file.Redirect == "" && !mayBeWithheld)
 	isFresh := q.file.says("max-age=30") && got.text == "tapestry; hit" // Requirement 1 has checked its age.
-	if answered && !isFresh && !seemsDown(q) && isStored(q.file) && !q.file.says("must-revalidate") && !got.equals(before) {
+	if answered && !isFresh && !h.seemsDown(q) && isStored(q.file) && !q.file.says("must-revalidate") && !got.equals(before) {
 		h.violate(3, "%v: %v in an outage, after %v", q, got, before)
 	}
 }

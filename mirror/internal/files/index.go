@@ -109,6 +109,7 @@ func (w *indexWriter) Write(p []byte) (int, error) {
 		w.WriteHeader(http.StatusOK)
 	}
 	if w.arriving == nil {
+		defer w.Flush() // A slow body would wait in the server's buffer.
 		return w.ResponseWriter.Write(p)
 	}
 	w.missing -= int64(len(p))

@@ -60,7 +60,7 @@ func decide(s situation) action {
 		return awaitTurn
 	case checkable && s.private && shared && !s.sentHead && !s.noHead:
 		return checkHead
-	case checkable && (!shared || (s.noHead && s.latest.isFollowable())): // A new version has an election of its own.
+	case checkable && !shared:
 		return check
 	case held && !checkable && s.latest.Lifetime == 0: // Every request needs the origin's body.
 		return check

@@ -17,8 +17,6 @@ func TestDecide(t *testing.T) {
 	borrowed, arriving, unsized := fresh, fresh, fresh
 	tagged := expired
 	tagged.WeakTag = `W/"1"`
-	large := expired
-	large.Validator, large.Size = `"1"`, 1<<20
 	borrowed.borrowed = true
 	arriving.Digest, arriving.Validator = "", `"1"`
 	unsized.Digest, unsized.Validator, unsized.Size = "", `"1"`, -1
@@ -44,7 +42,6 @@ func TestDecide(t *testing.T) {
 		{"a copy here", situation{latest: tagged, private: true, hadTurn: true}, checkHead},
 		{"which has been replaced", situation{latest: tagged, private: true, hadTurn: true, sentHead: true}, askPeers},
 		{"at an origin without HEAD", situation{latest: tagged, private: true, hadTurn: true, noHead: true}, askPeers},
-		{"unless it is large", situation{latest: large, private: true, hadTurn: true, noHead: true}, check},
 		{"in an open overlay", situation{latest: tagged, hadTurn: true}, check},
 		{"a copy that nothing can confirm", situation{latest: stored(time.Minute, 0), private: true, hadTurn: true}, check},
 		{"just expired", situation{latest: expired, private: true}, awaitTurn},
