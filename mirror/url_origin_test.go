@@ -148,12 +148,12 @@ func (o *web) RoundTrip(r *http.Request) (*http.Response, error) {
 	if o.before != nil {
 		o.before(r)
 	}
-	w, down := httptest.NewRecorder(), o.down
+	w, down, latency := httptest.NewRecorder(), o.down, o.latency
 	if !down {
 		o.answer(w, r)
 	}
 	o.mu.Unlock()
-	if err := sleep(r, o.latency); err != nil || down {
+	if err := sleep(r, latency); err != nil || down {
 		return nil, errors.Join(err, errors.New("no route to host"))
 	}
 	resp := w.Result()
