@@ -1,6 +1,9 @@
 package urlcache
 
-import "time"
+import (
+	"context"
+	"time"
+)
 
 // turnTimeout is how long a client waits for the turn of another, here or on another host.
 const turnTimeout = 5 * time.Second
@@ -33,10 +36,12 @@ func (u *request) endTurn() {
 // awaitElected learns the result of the elected host, unless that is this one.
 func (u *request) awaitElected() {
 	u.awaitedElected = true
+	ctx, cancel := context.WithDeadline(u.Context(), u.arrived.Add(turnTimeout))
+	defer cancel()
 	holder, mine := u.cache.Blobs.Elect(u.Context(), u.name)
-	for asked := time.Now(); !mine && time.Since(u.arrived) < turnTimeout; asked = time.Now() {
+	for asked := time.Now(); !mine && ctx.Err() == nil; asked = time.Now() {
 		learn := u.learner(false)
-		record, _ := u.cache.Blobs.AwaitRecord(u.Context(), holder, u.name, AwaitedKind) // A stalled holder fails at once next time.
+		record, _ := u.cache.Blobs.AwaitRecord(ctx, holder, u.name, AwaitedKind) // A stalled holder fails at once next time.
 		if learn(holder, record) || time.Since(asked) < awaitTimeout {
 			return
 		}
