@@ -46,6 +46,7 @@ func decide(s situation) action {
 	// Peers have nothing to add to a copy here, unless it has been replaced, or cannot be checked.
 	held := usable && s.latest.Digest != "" && s.latest.peer.ID == ""
 	checkable := held && s.latest.canBeChecked()
+	_, lifetime := httpcache.FreshnessAt(s.latest.Header, s.now) // A POST or another variant resets Lifetime.
 	shared := s.method == http.MethodGet && isWhole(s.header) && !s.unshared && !s.lost && s.latest.Status <= http.StatusOK
 	switch {
 	case s.opaque || (s.method != http.MethodGet && s.method != http.MethodHead):
@@ -62,7 +63,7 @@ func decide(s situation) action {
 		return checkHead
 	case checkable && !shared:
 		return check
-	case held && !checkable && s.latest.Lifetime == 0: // Every request needs the origin's body.
+	case held && !checkable && s.latest.Lifetime == 0 && lifetime == 0: // Every request needs the origin's body.
 		return check
 	case s.private && !s.askedPeers && !s.unshared:
 		return askPeers

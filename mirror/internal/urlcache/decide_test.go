@@ -17,6 +17,8 @@ func TestDecide(t *testing.T) {
 	borrowed, arriving, unsized := fresh, fresh, fresh
 	tagged := expired
 	tagged.WeakTag = `W/"1"`
+	reset := stored(time.Minute, 0)
+	reset.Header = http.Header{"Cache-Control": {"max-age=60"}}
 	borrowed.borrowed = true
 	arriving.Digest, arriving.Validator = "", `"1"`
 	unsized.Digest, unsized.Validator, unsized.Size = "", `"1"`, -1
@@ -44,6 +46,7 @@ func TestDecide(t *testing.T) {
 		{"at an origin without HEAD", situation{latest: tagged, private: true, hadTurn: true, noHead: true}, askPeers},
 		{"in an open overlay", situation{latest: tagged, hadTurn: true}, check},
 		{"a copy that nothing can confirm", situation{latest: stored(time.Minute, 0), private: true, hadTurn: true}, check},
+		{"which a peer may have fresh", situation{latest: reset, private: true, hadTurn: true}, askPeers},
 		{"just expired", situation{latest: expired, private: true}, awaitTurn},
 		{"then peers", situation{latest: expired, private: true, hadTurn: true}, askPeers},
 		{"then the election", situation{private: true, hadTurn: true, askedPeers: true}, awaitElected},
