@@ -87,7 +87,7 @@ type emptySetting struct {
 	isDeclared bool   // the start sets private, so it is meant to have a secret or none
 }
 
-// widens reports whether the start may admit somebody whom the last run did not, although no
+// widens reports whether the start may admit a peer that the last run did not, although no
 // setting says so.
 func (e emptySetting) widens(last lastRun) bool {
 	isPresumed := slices.Contains(last.presumed, e.key)
