@@ -133,13 +133,17 @@ func (t *turn) enter() bool {
 }
 
 // release ends the wait for the predecessors that the sender had dropped when this call began.
-// Earlier headers may still list them. Those of an earlier run may be held by other servers.
+// Earlier headers may still list them. Those of an earlier run may be held by other servers, but
+// this node refuses them if they are older than its inbox.
 func (t *turn) release() {
 	from := t.header.First
 	if t.held.count() == maxHeld || len(t.held) == maxRuns { // The list may omit older ones.
 		from = max(from, t.held[0].lo)
 	}
 	dropped := t.outstanding(t.before.intersect(between(from, t.header.Seq)).minus(t.held))
+	if runBegan := time.UnixMicro(int64(t.header.First)); !t.service.inbox.covers(runBegan) {
+		dropped = dropped.plus(t.outstanding(t.held.intersect(between(0, t.header.First))))
+	}
 	if len(dropped) > 0 {
 		t.released = t.released.plus(dropped).minus(t.closed).newest(anyCount)
 		t.notify()

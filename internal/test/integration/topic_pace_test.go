@@ -196,6 +196,28 @@ func TestTopicLateSubscriberHasNoSilentGap(t *testing.T) {
 	}
 }
 
+// A restarted sender lists a message that it had kept for a subscriber that has left. A node that
+// has started since would refuse that message, and so does not wait for it.
+func TestTopicNewNodeWaitsForNoOlderMessage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, l := newTopic(t, p2ptest.Config{Seed: 1}, 4)
+		sender := c.Live[0]
+		l.send(t.Context(), sender, time.Second)
+		c.Shutdown(c.Live[3])
+		l.send(t.Context(), sender, time.Second)
+		c.Shutdown(sender)
+		sender = c.Restart(sender, sender.Disk)
+		l.send(t.Context(), sender, time.Second)
+		late := c.Add()
+		check(t, late.PublishObject(t.Context(), topic, app))
+		report := l.send(t.Context(), sender, time.Second)
+		if got, missed := l.of(late); fmt.Sprint(got, missed) != "[3] 0" || report.Failed > 0 {
+			t.Errorf("it has %v, and was told of %d; report: %+v", got, missed, report)
+		}
+	})
+}
+
 // The oldest repaired messages list predecessors that have expired since. Neither the subscriber
 // nor the sender waits for those.
 func TestTopicWaitsForNoExpiredMessage(t *testing.T) {
