@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
 )
 
 // checkHistory checks the safety of registers, leaders and messages.
@@ -130,7 +132,11 @@ func (c *cluster) checkMessagesToAll() {
 			if _, ok := got[node]; ok || !m.ok() || !c.present(node, m.span) {
 				continue
 			}
-			if c.faultFree(m.span) {
+			// A message may wait for one of its sender's previous run, and is then reported as failed.
+			gap := span{m.from, m.to.Add(fanout.GapTimeout)}
+			if m.result.Failed > 0 && !c.present(node, gap) {
+				c.count("all: reported a subscriber that stopped soon afterwards")
+			} else if c.faultFree(m.span) {
 				c.violation("subscriber missed", "%v: node %d", m, node)
 			} else if m.result.Failed == 0 {
 				c.count("all: missed a subscriber that was unknown to the roots after an outage")
