@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	days = 7
-	// warmDays is when the steady state begins. Values live for two days, and the visitors fill a
-	// node's directory of peers on the third.
-	warmDays = 4
+	days = 9
+	// warmDays is when the steady state begins. Values live for two days. The visitors fill a node's
+	// directory of peers on the third, and its history of dials at the end of the fifth.
+	warmDays = 6
 	// maxDailyGrowth is the bound for each resident in the steady state: 100 bytes per visitor.
 	maxDailyGrowth = 100 * 24 * visitorsPerHour
 )
