@@ -21,6 +21,9 @@ const (
 	warmDays = 6
 	// maxDailyGrowth is the bound for each resident in the steady state: 100 bytes per visitor.
 	maxDailyGrowth = 100 * 24 * visitorsPerHour
+	// dailyRemains is what the visitors themselves leave in the process: an entry of at least 64
+	// bytes each in the generations of package records, and in the addresses of package memnet.
+	dailyRemains = 2 * 64 * 24 * visitorsPerHour
 )
 
 // To find a leak, run with -artifacts -memprofilerate 4096 and compare the profiles of two days.
@@ -41,7 +44,8 @@ func TestWeek(t *testing.T) {
 			t.Logf("day %d: mean live heap %d KiB, %d goroutines", day, heap[day]>>10, running[day])
 			writeHeapProfile(t, filepath.Join(profiles, fmt.Sprint("day", day)))
 		}
-		if growth := (heap[days] - heap[warmDays]) / (days - warmDays) / residents; growth > maxDailyGrowth {
+		daily := (heap[days] - heap[warmDays]) / (days - warmDays)
+		if growth := (daily - dailyRemains) / residents; growth > maxDailyGrowth {
 			t.Errorf("a node grows by %d bytes a day, want at most %d", growth, maxDailyGrowth)
 		}
 		if running[days] > running[1] {
