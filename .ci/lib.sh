@@ -157,6 +157,14 @@ build_tapestry() {
 	[ -z "${SHARED_BIN-}" ] || cp "$SHARED_BIN/tapestry" "$scratch"
 }
 
+# download_modules prepares the tests for a run without a network. Those of the docs use a workspace,
+# in which the go command also reads each module whose path is a prefix of an import.
+download_modules() {
+	go list -deps -test ./... >/dev/null
+	GOWORK=$scratch/go.work go work init "$PWD"
+	GOWORK=$scratch/go.work go list -deps -test ./... >/dev/null
+}
+
 # nested_modules lists the directories of all modules but the main one.
 nested_modules() { git ls-files '*/go.mod' | xargs -n 1 dirname; }
 
