@@ -32,10 +32,15 @@ func (m *Monitor) OnRanked(e env.Env, r *env.Ranked) {
 	w.inUseUntil = e.Now().Add(useInterval)
 }
 
-// sampleWatched samples some of the links that have become slower.
+// sampleWatched samples some of the links that have become slower. In a congested network it
+// samples only one, because a late response leads to retries, which lengthen the queues.
 func (m *Monitor) sampleWatched(e env.Env) {
+	budget := maxWatchBeacons
+	if m.links.MeanQueueDelay() > links.MinTimeout {
+		budget = 1
+	}
 	watched := m.links.Watched(e.Now())
-	for _, l := range watched[:min(len(watched), maxWatchBeacons)] {
+	for _, l := range watched[:min(len(watched), budget)] {
 		m.sample(e, l)
 	}
 }

@@ -23,16 +23,19 @@ func withBackpointers(n int) (s *side, neighbors []idspace.ID) {
 	return s, neighbors
 }
 
-// A queue at a node slows all its links, but one sweep samples at most eight.
+// A queue at a node slows all its links, but one sweep samples at most eight, or one if responses
+// are queued for over 100 ms on average.
 func TestBeaconsForSlowerLinksShareBudget(t *testing.T) {
-	for _, slower := range []int{0, 1, 8, 9, 100} {
+	for _, c := range []struct{ slower, queuedMs, want int }{
+		{0, 99, 0}, {1, 99, 1}, {8, 99, 8}, {9, 99, 8}, {100, 99, 8}, {100, 101, 1}, {2, 280, 2}, {100, 280, 1},
+	} {
 		s, neighbors := withBackpointers(100)
-		for _, id := range neighbors[:slower] {
-			s.monitor.OnHeard(s, &env.Heard{Peer: id, RTT: 300 * time.Millisecond})
+		for _, id := range neighbors[:c.slower] {
+			s.monitor.OnHeard(s, &env.Heard{Peer: id, RTT: time.Duration(20+c.queuedMs) * time.Millisecond})
 		}
 		s.Advance(5*time.Second, func(k env.TimerKey) { s.monitor.OnTimer(s, k) })
-		if s.beacons != min(slower, 8) {
-			t.Errorf("%d slower links cause %d beacons", slower, s.beacons)
+		if s.beacons != c.want {
+			t.Errorf("%+v: %d beacons", c, s.beacons)
 		}
 	}
 }
