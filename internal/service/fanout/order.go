@@ -141,7 +141,8 @@ func (t *turn) release() {
 		from = max(from, t.held[0].lo)
 	}
 	dropped := t.outstanding(t.before.intersect(between(from, t.header.Seq)).minus(t.held))
-	if runBegan := time.UnixMicro(int64(t.header.First)); !t.service.inbox.covers(runBegan) {
+	runAge := time.Since(time.UnixMicro(int64(t.header.First)))
+	if !t.service.inbox.covers(time.Now().Add(-runAge)) { // By the monotonic clock, as for a copy.
 		dropped = dropped.plus(t.outstanding(t.held.intersect(between(0, t.header.First))))
 	}
 	if len(dropped) > 0 {

@@ -55,7 +55,8 @@ func (s *Service) stream(o object) *outStream {
 		return st
 	}
 	last := s.inbox.note(keyOf(idspace.ID{}, o.id(0)))
-	first := max(uint64(max(time.Now().UnixMicro(), 0)), last.GetSeq()+minJump)
+	lastHeld := sentAt(last).Add(-s.cfg.RepairTime) // It is later than now if the clock was set back.
+	first := max(uint64(max(time.Now().UnixMicro(), lastHeld.UnixMicro(), 0)), last.GetSeq()+minJump)
 	st := &outStream{
 		first: first, next: first, unknown: between(last.GetSeq(), first).plus(unpackSpans(last.GetRunning())).newest(anyCount),
 		inherited: unpackSpans(last.GetHeld()), inheritedUntil: sentAt(last), holders: map[idspace.ID]bool{}, rootRTT: minQuiet / 4,
