@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
 )
 
@@ -132,10 +133,8 @@ func (c *cluster) checkMessagesToAll() {
 			if _, ok := got[node]; ok || !m.ok() || !c.present(node, m.span) {
 				continue
 			}
-			// A message may wait for one of its sender's previous run, and is then reported as failed.
-			gap := span{m.from, m.to.Add(fanout.GapTimeout)}
-			if m.result.Failed > 0 && !c.present(node, gap) {
-				c.count("all: reported a subscriber that stopped soon afterwards")
+			if m.result.Failed > 0 && c.stoppedInGap(node, m) {
+				c.count("all: reported a subscriber that stopped while it waited for a gap")
 			} else if c.faultFree(m.span) {
 				c.violation("subscriber missed", "%v: node %d", m, node)
 			} else if m.result.Failed == 0 {
@@ -143,4 +142,12 @@ func (c *cluster) checkMessagesToAll() {
 			}
 		}
 	}
+}
+
+// stoppedInGap reports whether a subscriber has stopped while m may have waited there for a message
+// that its sender held before a restart.
+func (c *cluster) stoppedInGap(node int, m call) bool {
+	held, gap := span{m.from.Add(-tapestry.DefaultRepairTime), m.from}, span{m.from, m.to.Add(fanout.GapTimeout)}
+	restarts := c.absences[m.node][1:]
+	return slices.ContainsFunc(restarts, held.overlaps) && !c.present(node, gap)
 }
