@@ -17,6 +17,7 @@ storage=(internal/{state,atomicfile,socket,statfs,textfile})
 command=(cmd/tapestry metrics)
 folders=(cmd/tapestry/internal/{delta,folder,share})
 stores=(internal/service/stores examples/blob-cache delegated)
+benchmarks=('bench/*.go' bench/go.{mod,sum} 'bench/*/*')
 modules=(go.{mod,sum} '*/go.mod' '*/*/go.mod' cmd/tapestry/live/page/go.mod)
 mapfile -t fuzzed < <(git grep -l '^func Fuzz' -- '*_test.go' | sed -E 's|/[^/]*$||; s|.*_test\.go$|*.go|' | sort -u)
 
@@ -24,7 +25,7 @@ covers model "${core[@]}" internal/{overlay,service,test}
 covers access "${mirror[@]}" internal/atomicfile
 covers transparency "${mirror[@]}" internal/test/transparency
 covers folders "${transfer[@]}" "${folders[@]}"
-covers contract internal/host internal/core/recovery bench
+covers contract internal/host internal/core/recovery "${benchmarks[@]}"
 covers histories "${core[@]}" "${library[@]}" "${transfer[@]}" "${storage[@]}" "${command[@]}" delegated internal/test
 covers regressions "${core[@]}" "${library[@]}" service internal/test/regressions
 covers explore "${core[@]}" "${simulator[@]}"
@@ -53,17 +54,17 @@ covers large "${core[@]}" "${simulator[@]}" "${library[@]}" "${transfer[@]}" "${
 
 covers unprivileged internal/test .ci/checks/unprivileged
 covers week internal/{overlay,service} internal/test/soak
-covers cache internal/{overlay,service} bench
-covers crowds "${transfer[@]}" bench
-covers compare internal/host bench
-covers wire "${simulator[@]}" bench
-covers scale "${pointers[@]}" bench
-covers scale_large "${pointers[@]}" bench
+covers cache internal/{overlay,service} "${benchmarks[@]}"
+covers crowds "${transfer[@]}" "${benchmarks[@]}"
+covers compare internal/host "${benchmarks[@]}"
+covers wire "${simulator[@]}" "${benchmarks[@]}"
+covers scale "${pointers[@]}" "${benchmarks[@]}"
+covers scale_large "${pointers[@]}" "${benchmarks[@]}"
 covers chaos_short "${core[@]}" "${library[@]}" "${storage[@]}" internal/test/chaos
 covers older "${formats[@]}" "${storage[@]}" "${command[@]}" .ci/checks/older{,-mirror,-access}
 covers upgrade "${formats[@]}" internal/test/chaos .ci/checks/upgrade
-covers rolling "${formats[@]}" bench
-covers rolling_server_first "${formats[@]}" bench
+covers rolling "${formats[@]}" "${benchmarks[@]}"
+covers rolling_server_first "${formats[@]}" "${benchmarks[@]}"
 
 covers images "${mirror[@]}" .ci/interop/images
 covers models "${mirror[@]}" .ci/interop/models
@@ -84,7 +85,7 @@ covers portable "${mirror[@]}" "${storage[@]}" "${command[@]}" .ci/checks/portab
 covers 386 "${formats[@]}" .ci/checks/smoke
 covers arm64 deploy .ci/checks/smoke
 
-covers lab internal/host bench .ci/checks/lab
+covers lab internal/host "${benchmarks[@]}" .ci/checks/lab
 covers doctor "${command[@]}" .ci/checks/doctor
 covers days "${command[@]}" .ci/checks/days
 covers starts "${command[@]}" .ci/checks/starts
