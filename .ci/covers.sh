@@ -17,7 +17,7 @@ storage=(internal/{state,atomicfile,socket,statfs,textfile})
 command=(cmd/tapestry metrics)
 folders=(cmd/tapestry/internal/{delta,folder,share})
 stores=(internal/service/stores examples/blob-cache delegated)
-benchmarks=('bench/*.go' bench/go.{mod,sum} 'bench/*/*')
+benchmarks=('bench/*.go' bench/go.{mod,sum} bench/{cache,contract,flood,idle,impair,peers,provide,scale,transfer})
 modules=(go.{mod,sum} '*/go.mod' '*/*/go.mod' cmd/tapestry/live/page/go.mod)
 mapfile -t fuzzed < <(git grep -l '^func Fuzz' -- '*_test.go' | sed -E 's|/[^/]*$||; s|.*_test\.go$|*.go|' | sort -u)
 
