@@ -61,7 +61,8 @@ func amongDroppingNodes(t *testing.T, seed uint64) {
 }
 
 // A quarter of the nodes colludes, using all attacks. The control is the same scenario, with the
-// same seed, without the defenses.
+// same seed, without the defenses. Even there a miss is nearly always unknown, so only the control
+// of TestHostileNodesDenyObjects shows that a wrong report of absence is counted.
 func TestHostileNodesCollude(t *testing.T) {
 	t.Parallel()
 	play := func(seed uint64, without ...string) report.Report {
@@ -70,7 +71,6 @@ func TestHostileNodesCollude(t *testing.T) {
 			c.Warmup, c.Duration, c.JoinEvery, c.LocateEvery = 20*time.Second, 40*time.Second, time.Second, 20*time.Millisecond
 		})
 	}
-	wrongAbsent := 0
 	for _, seed := range sizetest.Seeds(1, 5) {
 		r := play(seed)
 		if l := r.Locates; l.Total < 1700 || l.LocatedRatio < 0.995 || l.DeliveredRatio < 0.98 || l.WrongAbsent > 0 || r.Publish.PlacedRatio < 0.9 {
@@ -83,11 +83,6 @@ func TestHostileNodesCollude(t *testing.T) {
 		if control.FoundRatio > 0.8 {
 			t.Errorf("seed %d, without defenses: %+v", seed, control)
 		}
-		wrongAbsent += control.WrongAbsent
-	}
-	// In a single run, the malicious nodes may not be placed where they can report an object absent.
-	if wrongAbsent == 0 {
-		t.Error("without defenses, no run wrongly reported an object absent")
 	}
 }
 
