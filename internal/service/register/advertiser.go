@@ -17,6 +17,8 @@ const (
 	// advertiseRetryInterval is the time between attempts to advertise a register.
 	advertiseRetryInterval  = 2 * time.Second
 	maxConcurrentAdvertises = 16
+	// maxAdvertiseWait is how long a reply waits for an advertisement. It is below newMemberTimeout.
+	maxAdvertiseWait = 3 * time.Second
 )
 
 // An advertiser keeps a node discoverable for the registers that it is a member of.
@@ -27,10 +29,15 @@ type advertiser struct {
 	mu       sync.Mutex
 	isMember map[string]bool
 	due      map[string]time.Time // when to apply the entries of isMember that are not in effect yet
+	// attempted has a channel for each new membership, which is closed after the first attempt.
+	attempted map[string]chan struct{}
 }
 
 func newAdvertiser(s *Service) *advertiser {
-	return &advertiser{service: s, wake: job.NewSignal(), isMember: make(map[string]bool), due: make(map[string]time.Time)}
+	return &advertiser{
+		service: s, wake: job.NewSignal(),
+		isMember: make(map[string]bool), due: make(map[string]time.Time), attempted: make(map[string]chan struct{}),
+	}
 }
 
 // set records whether this node is a member of the named register.
@@ -43,8 +50,34 @@ func (a *advertiser) set(name string, isMember bool) {
 	a.isMember[name], a.due[name] = isMember, time.Now()
 	if !isMember {
 		a.due[name] = time.Now().Add(formerMemberDelay)
+	} else if a.attempted[name] == nil {
+		a.attempted[name] = make(chan struct{})
 	}
 	a.wake.Notify()
+}
+
+// await waits for the first attempt to advertise the named register, if that is pending.
+func (a *advertiser) await(ctx context.Context, name string) {
+	a.mu.Lock()
+	attempted := a.attempted[name]
+	a.mu.Unlock()
+	if attempted == nil {
+		return
+	}
+	select {
+	case <-attempted:
+	case <-time.After(maxAdvertiseWait):
+	case <-ctx.Done():
+	}
+}
+
+func (a *advertiser) endAttempt(name string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if attempted := a.attempted[name]; attempted != nil {
+		close(attempted)
+		delete(a.attempted, name)
+	}
 }
 
 func (a *advertiser) run(ctx context.Context) {
@@ -53,6 +86,7 @@ func (a *advertiser) run(ctx context.Context) {
 		calls.SetLimit(maxConcurrentAdvertises)
 		for name, isMember := range a.takeDue() {
 			calls.Go(func() error {
+				defer a.endAttempt(name)
 				if err := a.service.advertise(ctx, name, isMember); err != nil {
 					logger.Debugw("cannot advertise a register, will retry", "register", name, "error", err)
 					a.retry(name)

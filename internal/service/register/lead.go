@@ -91,6 +91,7 @@ func (e *Elections) Lead(ctx context.Context, r *Register, term time.Duration) (
 	}
 	switch {
 	case err == nil:
+		r.awaitAdvertised(ctx)
 		return l, nil
 	case e.ctx.Err() != nil:
 		return nil, ErrStopped

@@ -90,6 +90,9 @@ func (m *Member) Answer(ctx context.Context, q *wire.RegisterRequest) (*wire.Reg
 			return nil, ErrLost
 		}
 	}
+	if q.Ballot != nil && q.Ballot.Number == 0 { // See Register.awaitAdvertised.
+		m.ads.await(ctx, q.Name)
+	}
 	return m.vote(ctx, q)
 }
 

@@ -30,6 +30,7 @@ func (r *Register) SetMembers(ctx context.Context, members []idspace.ID) error {
 	if err := r.lock(ctx); err != nil {
 		return err
 	}
+	defer r.awaitAdvertised(ctx)
 	defer r.unlock()
 	_, err := r.update(ctx, func(s *wire.RegisterState) error {
 		s.Next = wire.PackIDs(members)
@@ -113,7 +114,17 @@ func (r *Register) Discover(ctx context.Context, discover DiscoverFunc) (found b
 	for len(r.hints) > 0 {
 		r.Learn(<-r.hints)
 	}
-	return r.known != nil, err
+	r.unfound = r.known == nil
+	return !r.unfound, err
+}
+
+// awaitAdvertised waits until other nodes can discover a register that has just been created.
+// Members hold back their reply to the check of new members until they have advertised it.
+func (r *Register) awaitAdvertised(ctx context.Context) {
+	if s := r.created.Load(); s != nil {
+		_ = r.checkNewMembers(ctx, wire.IDs(s.Members)) // The change has succeeded in any case.
+		r.created.Store(nil)
+	}
 }
 
 // hint passes a record to the next round that waits for replies.

@@ -47,8 +47,12 @@ type Register struct {
 	discovering atomic.Bool
 	hints       chan *wire.RegisterRecord // records found by discover, for the next round
 	observed    observedClaim
+	// created is the first state that was accepted after Discover had found none, until its members
+	// have advertised it.
+	created atomic.Pointer[wire.RegisterState]
 
 	turn     chan struct{}       // mutex that serializes calls
+	unfound  bool                // Discover has found nothing, and no state has been accepted since
 	known    *wire.RegisterState // state with the highest ballot seen, or nil
 	ballot   *wire.Ballot        // ballot of known
 	highest  uint64              // highest ballot number seen
@@ -79,6 +83,7 @@ func (r *Register) Read(ctx context.Context) (*wire.RegisterState, error) {
 	if err := r.lock(ctx); err != nil {
 		return nil, err
 	}
+	defer r.awaitAdvertised(ctx)
 	defer r.unlock()
 	if s := r.fastRead(ctx); s != nil {
 		return s, nil
@@ -93,6 +98,7 @@ func (r *Register) Update(ctx context.Context, f func(old []byte) ([]byte, error
 	if err := r.lock(ctx); err != nil {
 		return nil, err
 	}
+	defer r.awaitAdvertised(ctx)
 	defer r.unlock()
 	return r.update(ctx, func(s *wire.RegisterState) (err error) {
 		s.Value, err = f(s.Value)
@@ -244,10 +250,15 @@ func (r *Register) prepare(ctx context.Context) (*wire.RegisterState, *wire.Ball
 func (r *Register) accept(ctx context.Context, ballot *wire.Ballot, before, after *wire.RegisterState) error {
 	next := &wire.Ballot{Number: ballot.Number + 1, By: r.by}
 	err := r.poll(ctx, append(r.memberSets(before), r.memberSets(after)...), &wire.RegisterRequest{Name: r.name, Ballot: ballot, State: after, Next: next})
-	if err == nil {
-		r.known, r.ballot, r.promised, r.highest = after, ballot, next, max(r.highest, next.Number)
+	if err != nil {
+		return err
 	}
-	return err
+	r.known, r.ballot, r.promised, r.highest = after, ballot, next, max(r.highest, next.Number)
+	if r.unfound {
+		r.unfound = false
+		r.created.Store(after)
+	}
+	return nil
 }
 
 // Learn updates the proposer's view from a member's record. The state need not be committed: one

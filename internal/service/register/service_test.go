@@ -3,6 +3,7 @@ package register_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -68,7 +70,6 @@ func TestRegisterIsDiscoveredOnceItExists(t *testing.T) {
 			t.Errorf("before the first update: %v", err)
 		}
 		check(t, write(t, openAt(t, member, member), "value"))
-		time.Sleep(time.Second) // bubble: started by withCluster
 		expectValue(t, openAt(t, other), "value")
 		expectValue(t, openAt(t, other, other), "value") // The members that it names are ignored.
 		c.Shutdown(member)
@@ -80,6 +81,40 @@ func TestRegisterIsDiscoveredOnceItExists(t *testing.T) {
 		_, openErr := other.Register(t.Context(), "register", member.ID())
 		if err := write(t, r, "late"); !errors.Is(err, tapestry.ErrClosed) || !errors.Is(openErr, tapestry.ErrClosed) {
 			t.Errorf("after Close: %v, and %v", err, openErr)
+		}
+	})
+}
+
+// The member is far from all others, so a lookup can overtake its advertisement.
+func TestRegisterIsDiscoveredWhenItsCreationReturns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.NewClusterOn(t, p2ptest.Config{Seed: 1, Latency: func(from, to int) time.Duration {
+			if min(from, to) == 0 {
+				return 100 * time.Millisecond
+			}
+			return time.Millisecond
+		}})
+		for range 8 {
+			c.Add()
+		}
+		time.Sleep(5 * time.Second)
+		member, other := c.Live[0], c.Live[1]
+		for i := range 12 {
+			name := fmt.Sprint(i)
+			r, err := member.Register(t.Context(), name, member.ID())
+			check(t, err)
+			switch i % 3 {
+			case 0:
+				err = write(t, r, "value")
+			case 1:
+				_, err = r.Lead(t.Context(), 100*time.Millisecond)
+			case 2:
+				err = r.SetMembers(t.Context(), member.ID())
+			}
+			check(t, err)
+			if _, err := other.Register(t.Context(), name); err != nil {
+				t.Error(err)
+			}
 		}
 	})
 }
