@@ -399,6 +399,32 @@ func TestURLWaitsForSlowPeerInOutage(t *testing.T) {
 	})
 }
 
+// A busy build may keep a host from responding for a moment.
+func TestURLComesFromPeerThatRespondsAgain(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newWeb()
+		all := webCluster(t, 2, origin)
+		for i := range 5 {
+			origin.add(fmt.Sprint("/", i), webFile{size: 1000, validator: "etag"})
+			all[0].fetch("GET", fmt.Sprint("/", i), nil)
+		}
+		time.Sleep(10 * time.Second) // bubble: that of the test
+		all[0].node.Handle(mirror.App, congested{all[0].Mirror, time.Now().Add(2 * time.Second)})
+		origin.set(func() { origin.sent = 0 })
+		for i := range 5 {
+			uri, began := fmt.Sprint("/", i), time.Now()
+			checkBody(t, uri, all[1].fetch("GET", uri, nil), origin.current(uri))
+			if took := time.Since(began); i > 0 && took > 100*time.Millisecond {
+				t.Errorf("%s took %v", uri, took)
+			}
+			time.Sleep(time.Second) // bubble: that of the test
+		}
+		if origin.sent != 2000 {
+			t.Errorf("the origin has sent %d bytes, want only the two files of the congestion", origin.sent)
+		}
+	})
+}
+
 // congested is a mirror that answers no peer before some time.
 type congested struct {
 	*mirror.Mirror

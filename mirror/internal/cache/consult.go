@@ -12,7 +12,8 @@ import (
 )
 
 // A client waits for these requests to peers, although it could use the origin. They are therefore
-// brief, and a peer that has not responded in time is left out for stallPenalty.
+// brief, and a peer that has not responded in time is left out for stallPenalty, or until it has
+// passed a test in the background.
 
 const stallPenalty = 10 * time.Second
 
@@ -21,18 +22,48 @@ const SmallBlob = 256 << 10
 
 var errStalled = errors.New("the peer has recently not responded in time")
 
-// briefly calls f with the time that p may take for a response, plus extra.
-func (c *peerClient) briefly(ctx context.Context, p peer.ID, extra time.Duration, f func(context.Context) error) error {
-	if c.stalled.Has(p) {
+// A stall is a response that has not come in time.
+type stall struct {
+	testable bool // it was small, so another that is in time shows that the peer has recovered
+}
+
+// briefly calls f with the time that p may take for a response about d, plus extra.
+func (c *peerClient) briefly(ctx context.Context, p peer.AddrInfo, d Digest, extra time.Duration, f func(context.Context) error) error {
+	defer c.retest(p, d)
+	if c.stalled.Has(p.ID) {
 		return errStalled
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, minPeerTimeout+timeoutRTTs*c.rtt(p)+extra, errStalled)
+	ctx, cancel := context.WithTimeoutCause(ctx, c.briefTimeout(p.ID)+extra, errStalled)
 	defer cancel()
 	err := f(ctx)
 	if err != nil && context.Cause(ctx) == errStalled {
-		c.stalled.Put(p, struct{}{})
+		c.stalled.Put(p.ID, stall{testable: extra == 0})
 	}
 	return err
+}
+
+func (c *peerClient) briefTimeout(p peer.ID) time.Duration {
+	return minPeerTimeout + timeoutRTTs*c.rtt(p)
+}
+
+// retest asks a stalled peer for a record in the background, and ends its penalty if it responds in
+// time. A peer gets one such request at a time.
+func (c *peerClient) retest(p peer.AddrInfo, d Digest) {
+	if s, _ := c.stalled.Get(p.ID); !s.testable {
+		return
+	}
+	if _, running := c.retesting.LoadOrStore(p.ID, true); running {
+		return
+	}
+	c.group.Go(func() {
+		defer c.retesting.Delete(p.ID)
+		ctx, cancel := context.WithTimeout(c.group.Context(), c.briefTimeout(p.ID))
+		defer cancel()
+		_, err := c.readRecord(ctx, p, d, progressKind)
+		if _, refused := errors.AsType[*refusal](err); refused || err == nil {
+			c.stalled.Remove(p.ID)
+		}
+	})
 }
 
 // consult asks peers concurrently, and passes their records to take until that returns true.
@@ -43,7 +74,7 @@ func (c *peerClient) consult(ctx context.Context, peers []peer.AddrInfo, d Diges
 	for _, p := range peers {
 		go func() {
 			var record []byte
-			err := c.briefly(ctx, p.ID, 0, func(ctx context.Context) (err error) {
+			err := c.briefly(ctx, p, d, 0, func(ctx context.Context) (err error) {
 				record, err = c.readRecord(ctx, p, d, kind)
 				return err
 			})
@@ -70,7 +101,7 @@ func (c *Cache) Elect(ctx context.Context, d Digest) (holder peer.AddrInfo, mine
 
 // AwaitRecord asks a peer for a record that it may hold back for less than requestTimeout.
 func (c *Cache) AwaitRecord(ctx context.Context, p peer.AddrInfo, d Digest, kind string) (record []byte, err error) {
-	err = c.peers.briefly(ctx, p.ID, requestTimeout-minPeerTimeout-timeoutRTTs*c.peers.rtt(p.ID), func(ctx context.Context) (err error) {
+	err = c.peers.briefly(ctx, p, d, requestTimeout-c.peers.briefTimeout(p.ID), func(ctx context.Context) (err error) {
 		record, err = c.peers.readRecord(ctx, p, d, kind)
 		return err
 	})
@@ -85,7 +116,7 @@ func (c *Cache) FindOnPeers(ctx context.Context, d Digest, size int64, likely pe
 	data := make([]byte, size)
 	has := func(p peer.AddrInfo) bool {
 		read := func(ctx context.Context) error { return c.peers.readAt(ctx, p, d, data, 0) }
-		if size > 0 && (p.ID == "" || c.peers.briefly(ctx, p.ID, minPeerTimeout, read) != nil) {
+		if size > 0 && (p.ID == "" || c.peers.briefly(ctx, p, d, minPeerTimeout, read) != nil) {
 			return false
 		}
 		c.peers.counter(p.ID).Add(float64(size))

@@ -11,6 +11,7 @@ import (
 	"math"
 	"net/http"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
@@ -43,14 +44,15 @@ type peerClient struct {
 	fromZone, fromElsewhere Counter
 
 	locations lru.Cache[peer.ID, location]
-	stalled   *recent.Map[peer.ID, struct{}] // see briefly
+	stalled   *recent.Map[peer.ID, stall] // see briefly
+	retesting sync.Map                    // the peers whose retest is in flight
 }
 
 func newPeerClient(cfg Config, group *job.Group) *peerClient {
 	return &peerClient{
 		node: cfg.Node, host: cfg.Host, app: cfg.App, zone: cfg.Zone, limits: cfg.Limits, group: group,
 		fromZone: orNoCounter(cfg.Meter.Zone), fromElsewhere: orNoCounter(cfg.Meter.Elsewhere),
-		locations: newCache[peer.ID, location](maxLocations), stalled: recent.NewMap[peer.ID, struct{}](maxLocations, stallPenalty),
+		locations: newCache[peer.ID, location](maxLocations), stalled: recent.NewMap[peer.ID, stall](maxLocations, stallPenalty),
 	}
 }
 
