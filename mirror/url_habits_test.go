@@ -259,7 +259,7 @@ func TestURLThatAppearsLeavesOriginOnce(t *testing.T) {
 				})
 			}
 			clients.Wait()
-			if took := time.Since(began); took >= 4*origin.latency {
+			if took := time.Since(began); took >= 3*origin.latency {
 				t.Errorf("status %d took %v", want, took)
 			}
 		}

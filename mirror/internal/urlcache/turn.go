@@ -47,7 +47,12 @@ func (u *request) awaitElected() {
 		learn := u.learner(false)
 		record, _ := u.cache.Blobs.AwaitRecord(ctx, holder, u.name, AwaitedKind) // A stalled holder fails at once next time.
 		if learn(holder, record) || time.Since(asked) < awaitTimeout {
-			return
+			break
 		}
+	}
+	// If most of the wait was for a refusal, the other clients here need not wait for this one's too.
+	waited := time.Since(u.arrived)
+	if e := u.latest(); !mine && e.Status > http.StatusOK && e.time.After(u.arrived.Add(-waited)) {
+		u.endTurn()
 	}
 }
