@@ -29,6 +29,7 @@ type advertiser struct {
 	mu       sync.Mutex
 	isMember map[string]bool
 	due      map[string]time.Time // when to apply the entries of isMember that are not in effect yet
+	running  map[string]bool
 	// attempted has a channel for each new membership, which is closed after the first attempt.
 	attempted map[string]chan struct{}
 }
@@ -36,7 +37,8 @@ type advertiser struct {
 func newAdvertiser(s *Service) *advertiser {
 	return &advertiser{
 		service: s, wake: job.NewSignal(),
-		isMember: make(map[string]bool), due: make(map[string]time.Time), attempted: make(map[string]chan struct{}),
+		isMember: make(map[string]bool), due: make(map[string]time.Time),
+		running: make(map[string]bool), attempted: make(map[string]chan struct{}),
 	}
 }
 
@@ -78,12 +80,17 @@ func (a *advertiser) endAttempt(name string) {
 		close(attempted)
 		delete(a.attempted, name)
 	}
+	delete(a.running, name)
+	if _, again := a.due[name]; again {
+		a.wake.Notify()
+	}
 }
 
 func (a *advertiser) run(ctx context.Context) {
+	var calls errgroup.Group
+	calls.SetLimit(maxConcurrentAdvertises)
+	defer func() { _ = calls.Wait() }() // always nil
 	for {
-		var calls errgroup.Group
-		calls.SetLimit(maxConcurrentAdvertises)
 		for name, isMember := range a.takeDue() {
 			calls.Go(func() error {
 				defer a.endAttempt(name)
@@ -94,7 +101,6 @@ func (a *advertiser) run(ctx context.Context) {
 				return nil
 			})
 		}
-		_ = calls.Wait() // always nil
 		select {
 		case <-a.wake:
 		case <-a.nextCheck():
@@ -109,8 +115,9 @@ func (a *advertiser) takeDue() map[string]bool {
 	defer a.mu.Unlock()
 	due := make(map[string]bool)
 	for name, at := range a.due {
-		if !time.Now().Before(at) {
+		if !time.Now().Before(at) && !a.running[name] {
 			due[name] = a.isMember[name]
+			a.running[name] = true
 			delete(a.due, name)
 		}
 	}

@@ -91,7 +91,7 @@ func (e *Elections) Lead(ctx context.Context, r *Register, term time.Duration) (
 	}
 	switch {
 	case err == nil:
-		r.awaitAdvertised(ctx)
+		r.awaitAdvertised(ctx) // The lease is already being renewed.
 		return l, nil
 	case e.ctx.Err() != nil:
 		return nil, ErrStopped
@@ -152,7 +152,7 @@ func (l *Leadership) extend(ctx context.Context, expected func(claim) bool) erro
 
 // replace sets the claim to next if expected accepts the current claim.
 func (l *Leadership) replace(ctx context.Context, next claim, expected func(claim) bool) error {
-	_, err := l.r.Update(ctx, func(value []byte) ([]byte, error) {
+	_, err := l.r.updateValue(ctx, func(value []byte) ([]byte, error) {
 		current, err := parseClaim(value)
 		if err == nil && !expected(current) {
 			err = errTaken

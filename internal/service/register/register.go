@@ -95,10 +95,15 @@ func (r *Register) Read(ctx context.Context) (*wire.RegisterState, error) {
 // state includes the update, and possibly later ones. After ErrIndeterminate the update may have
 // been applied.
 func (r *Register) Update(ctx context.Context, f func(old []byte) ([]byte, error)) (*wire.RegisterState, error) {
+	defer r.awaitAdvertised(ctx)
+	return r.updateValue(ctx, f)
+}
+
+// updateValue is like Update, but does not wait for a new register's advertisement.
+func (r *Register) updateValue(ctx context.Context, f func(old []byte) ([]byte, error)) (*wire.RegisterState, error) {
 	if err := r.lock(ctx); err != nil {
 		return nil, err
 	}
-	defer r.awaitAdvertised(ctx)
 	defer r.unlock()
 	return r.update(ctx, func(s *wire.RegisterState) (err error) {
 		s.Value, err = f(s.Value)

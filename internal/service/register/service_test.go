@@ -119,6 +119,28 @@ func TestRegisterIsDiscoveredWhenItsCreationReturns(t *testing.T) {
 	})
 }
 
+// Whatever the term, the wait for the advertisement must not use it up.
+func TestFirstLeaderKeepsItsLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const latency = 50 * time.Millisecond
+		c := nodetest.NewClusterOn(t, p2ptest.Config{Seed: 1, Latency: func(int, int) time.Duration { return latency }})
+		for range 6 {
+			c.Add()
+		}
+		time.Sleep(5 * time.Second)
+		for term := 9 * latency; term < 16*latency; term += latency / 2 {
+			r, err := c.Live[0].Register(t.Context(), term.String(), c.Live[1].ID())
+			check(t, err)
+			l, err := r.Lead(t.Context(), term)
+			check(t, err)
+			time.Sleep(3 * term)
+			if l.Context().Err() != nil {
+				t.Errorf("a lease of %v has ended", term)
+			}
+		}
+	})
+}
+
 func TestRejectedUpdateChangesNothing(t *testing.T) {
 	withCluster(t, 2, func(t *testing.T, c *nodetest.Cluster) {
 		r, largest := openAt(t, c.Live[0], c.Live[1]), strings.Repeat("x", wire.MaxRegister)
