@@ -425,6 +425,30 @@ func TestURLComesFromPeerThatRespondsAgain(t *testing.T) {
 	})
 }
 
+// A peer that keeps stalling must not delay every request.
+func TestURLAvoidsPeerThatStallsAgain(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newWeb()
+		all := webCluster(t, 2, origin)
+		for i := range 8 {
+			origin.add(fmt.Sprint("/", i), webFile{size: 1000, validator: "etag"})
+			all[0].fetch("GET", fmt.Sprint("/", i), nil)
+		}
+		time.Sleep(10 * time.Second) // bubble: that of the test
+		var waited time.Duration
+		for i := range 8 {
+			uri, began := fmt.Sprint("/", i), time.Now()
+			all[0].node.Handle(mirror.App, congested{all[0].Mirror, began.Add(time.Second)})
+			checkBody(t, uri, all[1].fetch("GET", uri, nil), origin.current(uri))
+			waited += time.Since(began)
+			time.Sleep(500 * time.Millisecond) // bubble: that of the test
+		}
+		if waited > 2*time.Second {
+			t.Errorf("the clients have waited for %v, want two timeouts", waited)
+		}
+	})
+}
+
 // congested is a mirror that answers no peer before some time.
 type congested struct {
 	*mirror.Mirror

@@ -22,22 +22,21 @@ const SmallBlob = 256 << 10
 
 var errStalled = errors.New("the peer has recently not responded in time")
 
-// A stall is a response that has not come in time.
-type stall struct {
-	testable bool // it was small, so another that is in time shows that the peer has recovered
-}
+// A peerCall sends a request to one peer.
+type peerCall func(context.Context) error
 
-// briefly calls f with the time that p may take for a response about d, plus extra.
-func (c *peerClient) briefly(ctx context.Context, p peer.AddrInfo, d Digest, extra time.Duration, f func(context.Context) error) error {
-	defer c.retest(p, d)
-	if c.stalled.Has(p.ID) {
+// briefly calls f with the time that p may take for a response, plus extra. If f stalls, again may
+// be repeated in the background to end the penalty, unless it is nil.
+func (c *peerClient) briefly(ctx context.Context, p peer.ID, extra time.Duration, f, again peerCall) error {
+	defer c.retest(p)
+	if c.stalled.Has(p) {
 		return errStalled
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, c.briefTimeout(p.ID)+extra, errStalled)
+	ctx, cancel := context.WithTimeoutCause(ctx, c.briefTimeout(p)+extra, errStalled)
 	defer cancel()
 	err := f(ctx)
-	if err != nil && context.Cause(ctx) == errStalled {
-		c.stalled.Put(p.ID, stall{testable: extra == 0})
+	if err != nil && context.Cause(ctx) == errStalled && (again == nil || !c.stalled.Has(p)) {
+		c.stalled.Put(p, again)
 	}
 	return err
 }
@@ -46,22 +45,24 @@ func (c *peerClient) briefTimeout(p peer.ID) time.Duration {
 	return minPeerTimeout + timeoutRTTs*c.rtt(p)
 }
 
-// retest asks a stalled peer for a record in the background, and ends its penalty if it responds in
-// time. A peer gets one such request at a time.
-func (c *peerClient) retest(p peer.AddrInfo, d Digest) {
-	if s, _ := c.stalled.Get(p.ID); !s.testable {
+// retest ends the penalty of a peer that responds in time again, at most once per stallPenalty. A
+// peer gets one such request at a time.
+func (c *peerClient) retest(p peer.ID) {
+	again, _ := c.stalled.Get(p)
+	if again == nil || c.recovered.Has(p) {
 		return
 	}
-	if _, running := c.retesting.LoadOrStore(p.ID, true); running {
+	if _, running := c.retesting.LoadOrStore(p, true); running {
 		return
 	}
 	c.group.Go(func() {
-		defer c.retesting.Delete(p.ID)
-		ctx, cancel := context.WithTimeout(c.group.Context(), c.briefTimeout(p.ID))
+		defer c.retesting.Delete(p)
+		ctx, cancel := context.WithTimeout(c.group.Context(), c.briefTimeout(p))
 		defer cancel()
-		_, err := c.readRecord(ctx, p, d, progressKind)
-		if _, refused := errors.AsType[*refusal](err); refused || err == nil {
-			c.stalled.Remove(p.ID)
+		err := again(ctx)
+		if latest, _ := c.stalled.Get(p); err == nil && latest != nil {
+			c.recovered.Put(p, struct{}{})
+			c.stalled.Remove(p)
 		}
 	})
 }
@@ -74,10 +75,15 @@ func (c *peerClient) consult(ctx context.Context, peers []peer.AddrInfo, d Diges
 	for _, p := range peers {
 		go func() {
 			var record []byte
-			err := c.briefly(ctx, p, d, 0, func(ctx context.Context) (err error) {
+			read := func(ctx context.Context) (err error) {
 				record, err = c.readRecord(ctx, p, d, kind)
 				return err
-			})
+			}
+			again := func(ctx context.Context) error {
+				_, err := c.readRecord(ctx, p, d, kind)
+				return err
+			}
+			err := c.briefly(ctx, p.ID, 0, read, again)
 			replies <- func() bool { return err == nil && take(p, record) }
 		}()
 	}
@@ -101,10 +107,10 @@ func (c *Cache) Elect(ctx context.Context, d Digest) (holder peer.AddrInfo, mine
 
 // AwaitRecord asks a peer for a record that it may hold back for less than requestTimeout.
 func (c *Cache) AwaitRecord(ctx context.Context, p peer.AddrInfo, d Digest, kind string) (record []byte, err error) {
-	err = c.peers.briefly(ctx, p, d, requestTimeout-c.peers.briefTimeout(p.ID), func(ctx context.Context) (err error) {
+	err = c.peers.briefly(ctx, p.ID, requestTimeout-c.peers.briefTimeout(p.ID), func(ctx context.Context) (err error) {
 		record, err = c.peers.readRecord(ctx, p, d, kind)
 		return err
-	})
+	}, nil)
 	return record, err
 }
 
@@ -116,7 +122,7 @@ func (c *Cache) FindOnPeers(ctx context.Context, d Digest, size int64, likely pe
 	data := make([]byte, size)
 	has := func(p peer.AddrInfo) bool {
 		read := func(ctx context.Context) error { return c.peers.readAt(ctx, p, d, data, 0) }
-		if size > 0 && (p.ID == "" || c.peers.briefly(ctx, p, d, minPeerTimeout, read) != nil) {
+		if size > 0 && (p.ID == "" || c.peers.briefly(ctx, p.ID, minPeerTimeout, read, nil) != nil) {
 			return false
 		}
 		c.peers.counter(p.ID).Add(float64(size))

@@ -44,15 +44,18 @@ type peerClient struct {
 	fromZone, fromElsewhere Counter
 
 	locations lru.Cache[peer.ID, location]
-	stalled   *recent.Map[peer.ID, stall] // see briefly
-	retesting sync.Map                    // the peers whose retest is in flight
+	// See briefly and retest for these.
+	stalled   *recent.Map[peer.ID, peerCall]
+	recovered *recent.Map[peer.ID, struct{}]
+	retesting sync.Map
 }
 
 func newPeerClient(cfg Config, group *job.Group) *peerClient {
 	return &peerClient{
 		node: cfg.Node, host: cfg.Host, app: cfg.App, zone: cfg.Zone, limits: cfg.Limits, group: group,
 		fromZone: orNoCounter(cfg.Meter.Zone), fromElsewhere: orNoCounter(cfg.Meter.Elsewhere),
-		locations: newCache[peer.ID, location](maxLocations), stalled: recent.NewMap[peer.ID, stall](maxLocations, stallPenalty),
+		locations: newCache[peer.ID, location](maxLocations), stalled: recent.NewMap[peer.ID, peerCall](maxLocations, stallPenalty),
+		recovered: recent.NewMap[peer.ID, struct{}](maxLocations, stallPenalty),
 	}
 }
 

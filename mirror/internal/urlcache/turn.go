@@ -52,7 +52,7 @@ func (u *request) awaitElected() {
 	}
 	// If most of the wait was for a refusal, the other clients here need not wait for this one's too.
 	waited := time.Since(u.arrived)
-	if e := u.latest(); !mine && e.Status > http.StatusOK && e.time.After(u.arrived.Add(-waited)) {
+	if e := u.latest(); !mine && e.peer.ID == holder.ID && e.Status > http.StatusOK && e.time.After(u.arrived.Add(-waited)) {
 		u.endTurn()
 	}
 }
