@@ -116,14 +116,17 @@ func (m *Member) findRouters(e env.Env) {
 	}
 }
 
-// onRouterProbed handles the probe result of a router candidate.
-func (m *Member) onRouterProbed(e env.Env, v *env.Verdict, use wire.Use) {
+// onRouterProbed handles the probe result of a router candidate. An outdated probe precedes an
+// Unlink.
+func (m *Member) onRouterProbed(e env.Env, v *env.Verdict, use wire.Use, outdated bool) {
 	switch {
 	case !v.Alive:
 		m.known.markGone(v.Peer, e.Now().Add(deadRetryDelay))
 	case v.Refused:
 		m.known.backOff(e, v.Peer, use, refusedRetryDelay)
 		m.exchanger.requestCandidates(e, v.Peer)
+	case use != wire.Use_USE_NONE && outdated: // Both sides have closed the link since.
+		m.candidates.probe(e, v.Peer, wire.Use_USE_SOLE)
 	case use != wire.Use_USE_NONE:
 		m.admit(e, v)
 		m.neighbors.dropExtraRouter(e)

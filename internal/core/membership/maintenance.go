@@ -31,7 +31,7 @@ func (m *Member) applyProbeResult(e env.Env, v *env.Verdict, use wire.Use) {
 		e.Post(&env.Use{Peer: v.Peer}) // release the link: this node has left or abandoned its join
 		return
 	case m.tables.Client:
-		m.onRouterProbed(e, v, use)
+		m.onRouterProbed(e, v, use, outdated)
 		return
 	case m.joiner.isSeed(v.Peer):
 		m.joiner.onSeedProbed(v)
