@@ -77,6 +77,20 @@ func (j *joiner) addSeeds(s *env.Seeds) {
 	j.foundingClaim.since = 0
 }
 
+// dropClientSeeds removes the seeds that are clients, except those in keep, which must list a seed.
+// A client would forward requests to its routers, and so keep these from electing a founder.
+func (j *joiner) dropClientSeeds(keep []idspace.ID) {
+	current := j.seed()
+	seeds := slices.DeleteFunc(slices.Clone(j.attempt.seeds), func(id idspace.ID) bool {
+		p := j.known.find(id)
+		return p != nil && p.client && !slices.Contains(keep, id)
+	})
+	if len(seeds) < len(j.attempt.seeds) {
+		j.attempt.seeds, j.attempt.notJoinedRefusals = seeds, 0
+		j.attempt.turn = max(slices.Index(seeds, current), 0) + 1
+	}
+}
+
 // enoughSeeds is the number of seeds at which a joiner stops adding seeds from lookup results.
 const enoughSeeds = 16
 

@@ -62,6 +62,7 @@ func (j *joiner) resume(e env.Env, r *env.JoinRequest) {
 		return
 	}
 	j.attempt.call, j.attempt.suspendedUntil, j.attempt.extensions = r.Call, 0, 0
+	j.dropClientSeeds(r.Seeds)
 	j.addSeeds(&env.Seeds{IDs: r.Seeds})
 	j.attempt.more = r.More
 	j.selfProbes.setSeeds(j.attempt.seeds)

@@ -218,9 +218,10 @@ func (n *network) checkBudget() {
 // Hosts with random seeds start in a random order, and suffer random faults. Once those have ended,
 // the hosts that can reach each other through what they know must end in one overlay.
 func TestRandomHistories(t *testing.T) {
-	// In this one, a node becomes a client while a probe of its abandoned join is in flight.
-	const outdatedProbe = 799573815
-	seeds := append(sizetest.Search(t, 1, sizetest.Of(30, 100, 2000)), outdatedProbe)
+	seeds := append(sizetest.Search(t, 1, sizetest.Of(30, 100, 2000)),
+		799573815,            // a node becomes a client while a probe of its abandoned join is in flight
+		799574585, 799574451, // a resumed join has a client among its seeds
+	)
 	sizetest.EachSeed(t, seeds, func(t *testing.T, seed uint64) {
 		n := newNetwork(t, seed)
 		limit := n.populate()
