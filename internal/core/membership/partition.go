@@ -73,6 +73,7 @@ type partitionHealer struct {
 
 	merge *mergeWindow // while open, no object is reported absent
 	seeds []idspace.ID
+	added []idspace.ID // the seeds that the latest list has added, until the next self-probe
 	lost  lostList
 
 	postponed   bool       // the next self-probe was delayed by idleFactor
@@ -93,12 +94,13 @@ type partitionHealer struct {
 var _ routing.Upcall = (*partitionHealer)(nil)
 
 // onSeeds replaces the list of seeds. A member that has gained a seed or has no neighbors schedules
-// an early self-probe.
+// an early self-probe, which prefers the new seeds.
 func (p *partitionHealer) onSeeds(e env.Env, s *env.Seeds) {
 	known := p.seeds
 	p.setSeeds(s.IDs)
-	hasNew := slices.ContainsFunc(p.seeds, func(id idspace.ID) bool { return !slices.Contains(known, id) })
-	if p.tables.Phase == surrogate.Active && (hasNew || p.neighbors.isEmpty()) {
+	added := slices.DeleteFunc(slices.Clone(p.seeds), func(id idspace.ID) bool { return slices.Contains(known, id) })
+	if p.tables.Phase == surrogate.Active && (len(added) > 0 || p.neighbors.isEmpty()) {
+		p.added = added
 		p.probeIn(e, p.cfg.Eager/2)
 	}
 }
@@ -180,6 +182,11 @@ func (p *partitionHealer) startProbe(e env.Env) {
 	if len(seeds) == 0 {
 		return
 	}
+	isOld := func(id idspace.ID) bool { return !slices.Contains(p.added, id) || p.knows(id) }
+	if strangers := slices.DeleteFunc(slices.Clone(seeds), isOld); len(strangers) > 0 {
+		seeds = strangers
+	}
+	p.added = nil
 	p.candidate, p.call = seeds[e.Rand().IntN(len(seeds))], 0
 	if !p.candidates.isProbing(p.candidate) {
 		p.candidates.measure(e, p.candidate)

@@ -221,6 +221,7 @@ func TestRandomHistories(t *testing.T) {
 	seeds := append(sizetest.Search(t, 1, sizetest.Of(30, 100, 2000)),
 		799573815,            // a node becomes a client while a probe of its abandoned join is in flight
 		799574585, 799574451, // a resumed join has a client among its seeds
+		1001484, // a late lookup finds a seed in another overlay
 	)
 	sizetest.EachSeed(t, seeds, func(t *testing.T, seed uint64) {
 		n := newNetwork(t, seed)
