@@ -199,6 +199,9 @@ const maxSpent = uint64(time.Hour / time.Microsecond)
 // "absent", or with its reason for not saying so.
 func (rs *responder) replyWithoutPointer(e env.Env, r *wire.Routed, m *wire.Locate) {
 	doubt := rs.doubts.ofRoot(e, pointers.Key{GUID: wire.ID(m.Guid), App: m.App}, wire.ID(r.Key))
+	if doubt == absence.None && r.AwaitedMs > 0 { // A joining node has forwarded the query.
+		doubt = rs.doubts.ofProxy(e)
+	}
 	if doubt == absence.None {
 		rs.replyFromStore(e, r, m, nil, true)
 		return

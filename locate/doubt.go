@@ -35,6 +35,11 @@ func (d doubts) ofRoot(e env.Env, object pointers.Key, key idspace.ID) absence.D
 	return d.absence.Doubt(e.Now(), absence.Query{Key: key, InTransit: d.store.MayLack(object, e.Now())})
 }
 
+// ofProxy returns why this node may lack the pointers of a joining node for which it replies.
+func (d doubts) ofProxy(e env.Env) absence.Doubt {
+	return d.absence.Doubt(e.Now(), absence.Query{Proxy: true})
+}
+
 // ofNode returns the doubt that applies to all keys.
 func (d doubts) ofNode(e env.Env) absence.Doubt {
 	return d.absence.Doubt(e.Now(), absence.Query{})

@@ -38,6 +38,9 @@ type Query struct {
 	Key idspace.ID
 	// InTransit means that the asker knows of data that belongs at this node, but has not arrived.
 	InTransit bool
+	// Proxy means that the node replies in place of one that is joining. If both have joined at about
+	// the same time, only that one may have received the pointers.
+	Proxy bool
 	// Requester means that the node concludes its own call, so its neighbors have had time to reply.
 	Requester bool
 	// Indefinite means that the asker never takes this node for a last survivor, so that the loss of
@@ -123,7 +126,7 @@ func (v *evidence) doubt(now mono.Time, q Query) Doubt {
 		return Restarted
 	case v.Meeting || now < max(v.mergeUntil, v.MetUntil) || slices.ContainsFunc(v.returns, pending):
 		return Merging
-	case q.InTransit:
+	case q.InTransit || (q.Proxy && !v.first && within(MoveTime, v.joinedAt)):
 		return InTransit
 	case !q.Key.IsZero() && slices.ContainsFunc(v.deaths, wasRoot):
 		return NewRoot

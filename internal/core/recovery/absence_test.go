@@ -349,7 +349,7 @@ func TestRestartedHostLearnsOfItsDeath(t *testing.T) {
 
 // Both seeds are replaced by hosts without state, which found an overlay before they are found.
 func TestReplacedSeedsDenyNothing(t *testing.T) {
-	seeds := append(sizetest.Search(t, 1, sizetest.Of(1, 2, 300)), sizetest.Regressions[uint64](12, 13, 17)...)
+	seeds := append(sizetest.Search(t, 1, sizetest.Of(1, 2, 300)), sizetest.Regressions[uint64](12, 13, 17, 3000123)...)
 	sizetest.EachSeed(t, seeds, func(t *testing.T, seed uint64) {
 		f := newFleet(t, seed)
 		server, seeds, g := f.add(), f.computers[:2], f.newObject()
