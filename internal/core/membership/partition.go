@@ -73,7 +73,7 @@ type partitionHealer struct {
 
 	merge *mergeWindow // while open, no object is reported absent
 	seeds []idspace.ID
-	added []idspace.ID // the seeds that the latest list has added, until the next self-probe
+	added []idspace.ID // the new seeds through which no self-probe has been tried
 	lost  lostList
 
 	postponed   bool       // the next self-probe was delayed by idleFactor
@@ -100,7 +100,7 @@ func (p *partitionHealer) onSeeds(e env.Env, s *env.Seeds) {
 	p.setSeeds(s.IDs)
 	added := slices.DeleteFunc(slices.Clone(p.seeds), func(id idspace.ID) bool { return slices.Contains(known, id) })
 	if p.tables.Phase == surrogate.Active && (len(added) > 0 || p.neighbors.isEmpty()) {
-		p.added = added
+		p.added = slices.DeleteFunc(append(p.added, added...), func(id idspace.ID) bool { return !slices.Contains(p.seeds, id) })
 		p.probeIn(e, p.cfg.Eager/2)
 	}
 }
@@ -182,12 +182,16 @@ func (p *partitionHealer) startProbe(e env.Env) {
 	if len(seeds) == 0 {
 		return
 	}
-	isOld := func(id idspace.ID) bool { return !slices.Contains(p.added, id) || p.knows(id) }
-	if strangers := slices.DeleteFunc(slices.Clone(seeds), isOld); len(strangers) > 0 {
+	p.added = slices.DeleteFunc(p.added, p.knows)
+	strangers := slices.DeleteFunc(slices.Clone(seeds), func(id idspace.ID) bool { return !slices.Contains(p.added, id) })
+	if len(strangers) > 0 {
 		seeds = strangers
 	}
-	p.added = nil
+	if len(strangers) > 1 {
+		p.probeIn(e, p.cfg.Eager)
+	}
 	p.candidate, p.call = seeds[e.Rand().IntN(len(seeds))], 0
+	p.added = slices.DeleteFunc(p.added, func(id idspace.ID) bool { return id == p.candidate })
 	if !p.candidates.isProbing(p.candidate) {
 		p.candidates.measure(e, p.candidate)
 	}
