@@ -60,7 +60,8 @@ func (c *peerClient) retest(p peer.ID) {
 		ctx, cancel := context.WithTimeout(c.group.Context(), c.briefTimeout(p))
 		defer cancel()
 		err := again(ctx)
-		if latest, _ := c.stalled.Get(p); err == nil && latest != nil {
+		_, refused := errors.AsType[*refusal](err)
+		if latest, _ := c.stalled.Get(p); (err == nil || refused) && latest != nil {
 			c.recovered.Put(p, struct{}{})
 			c.stalled.Remove(p)
 		}
