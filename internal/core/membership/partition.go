@@ -94,7 +94,7 @@ type partitionHealer struct {
 var _ routing.Upcall = (*partitionHealer)(nil)
 
 // onSeeds replaces the list of seeds. A member that has gained a seed or has no neighbors schedules
-// an early self-probe, which prefers the new seeds.
+// an early self-probe, which in a small overlay prefers the new seeds.
 func (p *partitionHealer) onSeeds(e env.Env, s *env.Seeds) {
 	known := p.seeds
 	p.setSeeds(s.IDs)
@@ -184,6 +184,9 @@ func (p *partitionHealer) startProbe(e env.Env) {
 	}
 	p.added = slices.DeleteFunc(p.added, p.knows)
 	strangers := slices.DeleteFunc(slices.Clone(seeds), func(id idspace.ID) bool { return !slices.Contains(p.added, id) })
+	if !p.tables.Leaves.Wraps() { // In a large overlay, most seeds are no neighbors anyway.
+		strangers = nil
+	}
 	if len(strangers) > 0 {
 		seeds = strangers
 	}
