@@ -133,14 +133,26 @@ func TestRemovalAfterKeysHaveMoved(t *testing.T) {
 }
 
 // An overlay that triples replaces many neighbors, which are still alive. With seed 6, two holders
-// offer each other keys during the removal.
+// offer each other keys during the removal. A removal may time out if a route changes meanwhile,
+// because the new next hop must first pull the run.
 func TestRemovalAfterNeighborsAreReplaced(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Search(t, 6, sizetest.Of(1, 1, 20)), func(t *testing.T, seed uint64) {
 		n, server, guids := newRemovalNet(t, seed, 16)
 		n.overlay(32)
 		n.run(30 * time.Second)
-		if server.withdraw(guids[:200]) {
+		paths := func() (all []*host) {
+			for _, g := range guids {
+				for salt := range 4 {
+					all = append(all, server.path(g, salt)...)
+				}
+			}
+			return all
+		}
+		before, began := paths(), n.now
+		tombstones := server.withdraw(guids[:200])
+		timedOut := n.now.Sub(began) >= 900*time.Millisecond
+		if tombstones && (!timedOut || slices.Equal(before, paths())) {
 			t.Error("tombstones, although all former holders are reachable")
 		}
 		n.wantGone(guids[:200])
