@@ -15,6 +15,7 @@ import (
 func (m *Member) OnTimer(e env.Env, k env.TimerKey) {
 	switch k.What {
 	case timerLeaf:
+		m.candidates.retryUnreachable(e)
 		m.exchanger.exchangeLeaves(e)
 	case timerRow:
 		m.maintainMap(e)

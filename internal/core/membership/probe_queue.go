@@ -319,6 +319,16 @@ func (q *probeQueue) considerKnown(e env.Env) (lacking bool) {
 	return lacking
 }
 
+// retryUnreachable probes the unreachable nodes whose pauses have ended. considerKnown does that
+// too, but may not run for over a minute.
+func (q *probeQueue) retryUnreachable(e env.Env) {
+	for _, id := range q.tables.Away {
+		if q.neighbors.want(id) >= wire.Use_USE_SOLE {
+			q.consider(e, id)
+		}
+	}
+}
+
 // measureRouter probes a router candidate to measure its RTT.
 func (q *probeQueue) measureRouter(e env.Env, p *knownNode) {
 	if q.inFlight() < maxRouterProbes && (q.tables.Map.Len() < routers || !p.measuredRecently(e.Now())) && affordable(e, p.id) {

@@ -62,7 +62,8 @@ func (n *net) checkRandomMulticast(mayFail bool) {
 // The blocks begin before or after the joins. In some overlays, a third of the hosts cannot relay.
 func TestMulticastOnNonTransitiveTopologies(t *testing.T) {
 	t.Parallel()
-	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(8, 16, 100)), func(t *testing.T, seed uint64) {
+	const lateRetry = 856307132 // of an unreachable node that has crashed
+	sizetest.EachSeed(t, append(sizetest.Search(t, 1, sizetest.Of(8, 16, 100)), lateRetry), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
 		size, mixed := 3+n.rng.IntN(15), seed%8 >= 6
 		topology := n.randomTopology(size)
