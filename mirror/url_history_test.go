@@ -20,7 +20,7 @@ import (
 // habits.
 func TestURLHistories(t *testing.T) {
 	t.Parallel()
-	seeds := append(sizetest.Search(t, 1, sizetest.Of(2, 6, 60)), sizetest.Regressions[uint64](1061189227)...)
+	seeds := append(sizetest.Search(t, 1, sizetest.Of(2, 6, 60)), sizetest.Regressions[uint64](1061189227, 878679409)...)
 	sizetest.EachSeed(t, seeds, func(t *testing.T, seed uint64) {
 		synctest.Test(t, func(t *testing.T) {
 			h := newURLHistory(t, seed)

@@ -122,8 +122,8 @@ func (u *request) serveStale() bool {
 		}
 	}
 	// A host that the origin has not asked for the password has got its response without it.
-	hasOwn := slices.ContainsFunc(u.known, func(e representation) bool { return !e.borrowed })
-	if !u.challenged || hasOwn {
+	isOwn := func(e representation) bool { return !e.borrowed && (e.Status != http.StatusOK || u.selects(e)) }
+	if !u.challenged || slices.ContainsFunc(u.known, isOwn) {
 		return false
 	}
 	return u.serveStaleAs(u.withoutPassword())
