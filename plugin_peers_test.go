@@ -11,6 +11,7 @@ import (
 
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/net/conngater"
 	"github.com/libp2p/go-libp2p/p2p/net/connmgr"
@@ -252,6 +253,27 @@ func TestTrimmedClientsReturnOnDemand(t *testing.T) {
 		for i, c := range clients {
 			if began := time.Now(); !findsProvider(t, c, server) || time.Since(began) > quickly {
 				t.Errorf("the lookup of client %d has failed, or has taken %v", i, time.Since(began))
+			}
+		}
+	})
+}
+
+// A trimmed client that has objects returns while its token can still reach their holders in time.
+func TestTrimmedProviderReturnsBeforeExpiry(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		const longest = 45 * time.Second // docs/protocol/membership.md §5.2
+		server := newRouting(t, net.Host())
+		provideOwn(t, server)
+		seeds := tapestry.SeedList{*host.InfoFromHost(server.Host())}
+		client := newRouting(t, net.Host(), tapestry.WithMode(tapestry.ModeClient), tapestry.WithSeeds(seeds))
+		provideOwn(t, client)
+		for round := range 10 {
+			pass(time.Duration(round+1) * 37 * time.Second)
+			for _, c := range server.Host().Network().Conns() {
+				must(0, c.CloseWithError(network.ConnGarbageCollected))
+			}
+			if pass(longest + time.Second); len(server.Host().Network().Conns()) == 0 {
+				t.Fatalf("round %d: the client is still away", round)
 			}
 		}
 	})

@@ -24,9 +24,10 @@ import (
 const (
 	memberRest = 10 * time.Minute
 	clientRest = 2 * time.Minute
-	// renewalRest is for a client that has objects, and no other router. Their pointers live for
-	// another 75 s at least; see lease.Life.
-	renewalRest = 40 * time.Second
+	// renewalRest is for a client that has objects, and no other router. Of the 105 s of lease.Life,
+	// the last token that it has sent may have used 45. Its next search for routers may take 15 s to
+	// begin, and the router as long to pass the new token on. That leaves 30 s.
+	renewalRest = 20 * time.Second
 )
 
 // linkClosed tells the state machine that the link to a node has ended with cause, which may be
