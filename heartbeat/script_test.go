@@ -157,6 +157,8 @@ func (s *script) runPeerCommand(t *testing.T, d *datadriven.TestData, peer idspa
 	switch d.Cmd {
 	case "probe":
 		m.OnProbe(w, &env.Probe{Peer: peer, Use: u, For: env.Membership})
+	case "demand":
+		m.OnProbe(w, &env.Probe{Peer: peer, For: env.Placement})
 	case "use":
 		generation := uint64(0)
 		d.MaybeScanArgs(t, "gen", &generation)
@@ -191,7 +193,7 @@ func (s *script) runPeerCommand(t *testing.T, d *datadriven.TestData, peer idspa
 	case "missed":
 		m.OnMissed(w, &env.Missed{Peer: peer})
 	case "closed":
-		m.OnLinkClosed(w, &env.LinkClosed{Peer: peer})
+		m.OnLinkClosed(w, &env.LinkClosed{Peer: peer, Trimmed: d.HasArg("trimmed")})
 	case "unreachable":
 		m.OnUnreachable(w, &env.Unreachable{Peer: peer})
 	case "unlink":

@@ -286,6 +286,9 @@ func (m *Monitor) down(e env.Env, id idspace.ID, how env.Down) {
 	if how.Why == env.Dead {
 		finding = wire.Finding_FINDING_DEAD
 	}
+	if how.Why == env.Unlinked && !unresponsive { // Placement would hide the pointers of a live server.
+		w.probes = slices.DeleteFunc(w.probes, func(p env.Probe) bool { return p.For == env.Placement })
+	}
 	left := w.evidence != nil && w.evidence.left
 	m.answerRequesters(e, w, finding)
 	m.answerProbes(e, id, w, env.Verdict{By: how.By, Left: left})
