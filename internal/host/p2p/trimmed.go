@@ -26,7 +26,8 @@ const (
 	clientRest = 2 * time.Minute
 	// renewalRest is for a client that has objects, and no other router. Of the 105 s of lease.Life,
 	// the last token that it has sent may have used 45. Its next search for routers may take 15 s to
-	// begin, and the router as long to pass the new token on. That leaves 30 s.
+	// begin, and the router as long to pass the new token on. That leaves 30 s. Holders further
+	// away rely on these delays rarely being all at their maximum.
 	renewalRest = 20 * time.Second
 )
 
