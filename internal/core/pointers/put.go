@@ -280,6 +280,9 @@ func (s *Store) addProof(p *Pointer, d Deposit) {
 
 // drop deletes p and all its placements.
 func (s *Store) drop(p *Pointer) {
+	if p.State == Withdrawn && p.Server.runs > 0 {
+		s.RunTable.keepWithdrawn(p)
+	}
 	s.changes++
 	s.quota.count(p, -1)
 	s.objects.remove(p)

@@ -102,6 +102,9 @@ type Source struct {
 
 	inBranch int // index in Branch.sources
 	memory   int // charged to RunTable.offers
+	// withdrawn has the heads, in ascending order, of the included objects whose tombstones have come
+	// and gone. It applies as long as the sequence of Header does.
+	withdrawn []uint64
 }
 
 // A SourceUpdate is the argument of PutSource.

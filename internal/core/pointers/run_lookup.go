@@ -35,7 +35,7 @@ func (r *Run) pointer(heads *saltedHeads, list *batch.CompactList, index int) *P
 	var header *Header
 	var c shared
 	for _, src := range r.Sources {
-		if !src.Includes(heads.of(r, src.Salt)) {
+		if !src.supplies(heads.of(r, src.Salt)) {
 			continue
 		}
 		if header == nil || src.Header.Sequence.Above(header.Sequence) {

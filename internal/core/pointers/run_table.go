@@ -111,9 +111,12 @@ func (t *RunTable) PutSource(u SourceUpdate, now mono.Time) *Source {
 	} else {
 		src.Branch.countOffer(src.Offer, -1)
 	}
+	if src.Header != nil && header.Sequence.Above(src.Header.Sequence) {
+		src.withdrawn = nil
+	}
 	src.Offer, src.Header, src.Latency, src.EndAt = u.Offer, header, u.Latency, 0
 	src.Branch.countOffer(src.Offer, 1)
-	t.offers.charge(src, t.sourceMemory(u))
+	t.offers.charge(src, t.sourceMemory(u)+removedSize*len(src.withdrawn))
 	t.branches.setDeadline(src.Branch, u.Deadline)
 	r.silentSince = 0
 	t.changed(r)

@@ -68,6 +68,30 @@ func TestRunAndPointersAreOrderedBySequence(t *testing.T) {
 	}
 }
 
+// A tombstone is dropped early if its server restarts, while a stray offer may still include the object.
+func TestDroppedTombstoneStillOverridesOlderOffers(t *testing.T) {
+	s := pointers.New(named("me"), pointers.Limits{})
+	fill(t, s, "s1", 10, 1)
+	live := func(i int) bool { return len(s.Live(keyOf(inRun(0, i), "a"), 2, 9)) > 0 }
+	for i, sequence := range []uint64{6, 4} {
+		d := longLived(inRun(0, i), "s1")
+		d.sequence, d.withdrawn = sequence, true
+		mustPut(t, s, d, 1, pointers.Stored)
+		s.RemovePlacement(s.Find(d.key(), named("s1")).PlacementList()[0])
+	}
+	u, _ := newRun(t, s, "s1", 0, 10)
+	s.RunTable.PutSource(u, 2)
+	if live(0) || !live(1) || !live(2) {
+		t.Errorf("live after a newer tombstone: %t, an older one: %t, none: %t", live(0), live(1), live(2))
+	}
+	u.Record = &wire.BatchRecord{App: "a", Generation: u.Record.Generation, Counter: 7, Count: 10, Roots: u.Record.Roots}
+	s.RunTable.PutSource(u, 2)
+	if !live(0) {
+		t.Error("an offer with a newer sequence has not brought the object back")
+	}
+	mustCheck(t, s)
+}
+
 func TestRunExpiresButIsRetained(t *testing.T) {
 	s := pointers.New(named("me"), pointers.Limits{})
 	fill(t, s, "s1", 10, 1)

@@ -1,7 +1,10 @@
 package pointers
 
 import (
+	"slices"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
+	"github.com/tapestry-dolr/tapestry/internal/keyrange"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
@@ -33,3 +36,28 @@ func (s *Served) ExpectStrays(seg *Segment, now mono.Time) {
 
 // StraysUntil returns when the last stray copy of an object of r expires.
 func (r *Run) StraysUntil() mono.Time { return max(r.straysUntil, r.Server.straysUntil) }
+
+// keepWithdrawn takes the object of a tombstone out of the older sources that still include it,
+// before the tombstone is deleted. That happens early if the server restarts.
+func (t *RunTable) keepWithdrawn(tombstone *Pointer) {
+	key := tombstone.Key()
+	heads := saltedHeads{space: *t.space, guid: key.GUID}
+	for _, m := range t.index.Find(key.GUID, key.App) {
+		if m.State.Server != tombstone.Server {
+			continue
+		}
+		for _, src := range m.State.Sources {
+			head := heads.of(m.State, src.Salt)
+			if src.supplies(head) && !src.Header.Withdraws() && tombstone.Sequence().Above(src.Header.Sequence) {
+				at, _ := slices.BinarySearch(src.withdrawn, head)
+				src.withdrawn = slices.Insert(src.withdrawn, at, head)
+				t.offers.charge(src, src.memory+removedSize)
+			}
+		}
+	}
+}
+
+// supplies reports whether lookups get the object with the given key from src.
+func (src *Source) supplies(head uint64) bool {
+	return src.Includes(head) && !keyrange.Heads(src.withdrawn).Has(head)
+}
