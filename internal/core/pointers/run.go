@@ -37,6 +37,7 @@ type Run struct {
 	idle       *list.Element
 
 	straysUntil mono.Time // see ExpectStrays
+	overridden  overridden
 
 	// If the last source ended because the server was unresponsive: since when it has been, and
 	// when the source's header expires.
@@ -102,9 +103,6 @@ type Source struct {
 
 	inBranch int // index in Branch.sources
 	memory   int // charged to RunTable.offers
-	// withdrawn has the heads, in ascending order, of the included objects whose tombstones have come
-	// and gone. It applies as long as the sequence of Header does.
-	withdrawn []uint64
 }
 
 // A SourceUpdate is the argument of PutSource.

@@ -35,7 +35,7 @@ func (r *Run) pointer(heads *saltedHeads, list *batch.CompactList, index int) *P
 	var header *Header
 	var c shared
 	for _, src := range r.Sources {
-		if !src.supplies(heads.of(r, src.Salt)) {
+		if !src.Includes(heads.of(r, src.Salt)) {
 			continue
 		}
 		if header == nil || src.Header.Sequence.Above(header.Sequence) {
@@ -47,7 +47,7 @@ func (r *Run) pointer(heads *saltedHeads, list *batch.CompactList, index int) *P
 		}
 	}
 	switch {
-	case header == nil:
+	case header == nil, r.overridden.has(heads.guid, header):
 		return nil
 	case header.Withdraws():
 		c.State = Withdrawn

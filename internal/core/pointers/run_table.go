@@ -111,12 +111,9 @@ func (t *RunTable) PutSource(u SourceUpdate, now mono.Time) *Source {
 	} else {
 		src.Branch.countOffer(src.Offer, -1)
 	}
-	if src.Header != nil && header.Sequence.Above(src.Header.Sequence) {
-		src.withdrawn = nil
-	}
 	src.Offer, src.Header, src.Latency, src.EndAt = u.Offer, header, u.Latency, 0
 	src.Branch.countOffer(src.Offer, 1)
-	t.offers.charge(src, t.sourceMemory(u)+removedSize*len(src.withdrawn))
+	t.offers.charge(src, t.sourceMemory(u))
 	t.branches.setDeadline(src.Branch, u.Deadline)
 	r.silentSince = 0
 	t.changed(r)
@@ -134,6 +131,9 @@ func (t *RunTable) DropSource(src *Source, now mono.Time) {
 	t.offers.charge(src, 0)
 	if b.len == 0 {
 		t.branches.delete(b)
+	}
+	if len(r.Sources) == 0 {
+		r.overridden = overridden{}
 	}
 	if len(r.Sources) == 0 && !src.Header.Withdraws() {
 		r.withdrawal = nil

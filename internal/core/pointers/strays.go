@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/keyrange"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
@@ -37,27 +38,35 @@ func (s *Served) ExpectStrays(seg *Segment, now mono.Time) {
 // StraysUntil returns when the last stray copy of an object of r expires.
 func (r *Run) StraysUntil() mono.Time { return max(r.straysUntil, r.Server.straysUntil) }
 
-// keepWithdrawn takes the object of a tombstone out of the older sources that still include it,
-// before the tombstone is deleted. That happens early if the server restarts.
+// overridden lists the objects of a run that were withdrawn by tombstones which this node has since
+// deleted, while a source still included them. It takes 8 bytes for each.
+type overridden struct {
+	heads []uint64 // of the GUIDs, in ascending order
+	upTo  Sequence // each tombstone had a higher one
+}
+
+// has reports whether an object stays withdrawn although a source with the header h includes it.
+func (o overridden) has(guid idspace.ID, h *Header) bool {
+	return keyrange.Heads(o.heads).Has(keyrange.Head(guid)) && !h.Withdraws() && !h.Sequence.Above(o.upTo)
+}
+
+// keepWithdrawn must precede the deletion of a tombstone. A restart of the server ends its
+// tombstones early, before the stray copies have expired.
 func (t *RunTable) keepWithdrawn(tombstone *Pointer) {
 	key := tombstone.Key()
 	heads := saltedHeads{space: *t.space, guid: key.GUID}
 	for _, m := range t.index.Find(key.GUID, key.App) {
-		if m.State.Server != tombstone.Server {
+		p, o := m.State.pointer(&heads, m.Objects, m.Index), &m.State.overridden
+		if p == nil || p.Server != tombstone.Server || p.State == Withdrawn {
 			continue
 		}
-		for _, src := range m.State.Sources {
-			head := heads.of(m.State, src.Salt)
-			if src.supplies(head) && !src.Header.Withdraws() && tombstone.Sequence().Above(src.Header.Sequence) {
-				at, _ := slices.BinarySearch(src.withdrawn, head)
-				src.withdrawn = slices.Insert(src.withdrawn, at, head)
-				t.offers.charge(src, src.memory+removedSize)
-			}
+		if !tombstone.Sequence().Above(p.Sequence()) || !tombstone.Sequence().Above(o.upTo) {
+			continue
 		}
+		if p.Sequence().Above(o.upTo) {
+			*o = overridden{upTo: p.Sequence()}
+		}
+		at, _ := slices.BinarySearch(o.heads, keyrange.Head(key.GUID))
+		o.heads = slices.Insert(o.heads, at, keyrange.Head(key.GUID))
 	}
-}
-
-// supplies reports whether lookups get the object with the given key from src.
-func (src *Source) supplies(head uint64) bool {
-	return src.Includes(head) && !keyrange.Heads(src.withdrawn).Has(head)
 }
