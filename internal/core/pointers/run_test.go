@@ -68,7 +68,7 @@ func TestRunAndPointersAreOrderedBySequence(t *testing.T) {
 	}
 }
 
-// A tombstone is dropped early if its server restarts, while a stray offer may still include the object.
+// A restart of the server ends a tombstone, while a stray offer may still include its object.
 func TestDroppedTombstoneStillOverridesOlderOffers(t *testing.T) {
 	s := pointers.New(named("me"), pointers.Limits{})
 	fill(t, s, "s1", 10, 1)
