@@ -406,6 +406,9 @@ func (c *chain) judge(v verdict, now time.Time) {
 	switch {
 	case blamed && m.predecessor.followers <= 1 && !m.leaf && withinGuesses && c.moveBack(m, rate, steep):
 		m.losses = 0
+		if steep { // The new predecessor may be slow too.
+			c.pacer = racePacer{}
+		}
 		if guess {
 			c.guesses++
 		}

@@ -219,7 +219,7 @@ func TestCrowd(t *testing.T) {
 
 // Whatever the others do, a host gets its files, and not much later than if all used the server.
 func TestRandomCrowds(t *testing.T) {
-	for _, seed := range sizetest.Search(t, 0, sizetest.Of(2, 4, 4)) {
+	for _, seed := range append(sizetest.Search(t, 0, sizetest.Of(2, 4, 4)), sizetest.Regressions[uint64](153219290)...) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				rnd := rand.New(rand.NewPCG(seed, 0))
