@@ -217,6 +217,7 @@ func (j *joiner) askSeed(e env.Env) {
 		j.routers.startSearch() // if the seed has no capacity, try the nodes that it knows
 		j.candidates.probe(e, j.seed(), wire.Use_USE_SOLE)
 	} else {
+		j.skipUnreachableSeeds(e)
 		j.candidates.probe(e, j.seed(), wire.Use_USE_NONE)
 		j.sendRequest(e)
 	}

@@ -34,6 +34,17 @@ func (j *joiner) nextAttempt() {
 	}
 }
 
+// skipUnreachableSeeds passes over the seeds that only this node's neighbors can reach, if it has a
+// link to another. Each would cost a timeout.
+func (j *joiner) skipUnreachableSeeds(e env.Env) {
+	if !slices.ContainsFunc(j.attempt.seeds, j.links.Linked) {
+		return
+	}
+	for !j.links.Linked(j.seed()) && !j.candidates.unreachable.freshRelay(e, j.seed()).IsZero() {
+		j.attempt.turn++
+	}
+}
+
 // maxUnreachableSurrogates limits how many failed surrogates a join request asks routing to avoid.
 // A surrogate usually fails because it and the joining node cannot reach each other; the next node
 // on the ring then takes its place. Once the limit is reached, the seed itself performs the

@@ -63,7 +63,8 @@ func (n *net) checkRandomMulticast(mayFail bool) {
 func TestMulticastOnNonTransitiveTopologies(t *testing.T) {
 	t.Parallel()
 	const lateRetry = 856307132 // of an unreachable node that has crashed
-	sizetest.EachSeed(t, append(sizetest.Search(t, 1, sizetest.Of(8, 16, 100)), lateRetry), func(t *testing.T, seed uint64) {
+	const slowJoin = 873438310  // through seeds that only the neighbors reach
+	sizetest.EachSeed(t, append(sizetest.Search(t, 1, sizetest.Of(8, 16, 100)), lateRetry, slowJoin), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
 		size, mixed := 3+n.rng.IntN(15), seed%8 >= 6
 		topology := n.randomTopology(size)
