@@ -43,7 +43,13 @@ type place struct {
 	salt, roots int
 }
 
-func named(name string) idspace.ID { return idspace.Hash([]byte(name)) }
+// named returns the ID that name spells in hex, or else the hash of name.
+func named(name string) idspace.ID {
+	if id, err := idspace.Parse(name); err == nil {
+		return id
+	}
+	return idspace.Hash([]byte(name))
+}
 
 func keyOf(guid, app string) pointers.Key { return pointers.Key{GUID: named(guid), App: app} }
 

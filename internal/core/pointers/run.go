@@ -36,8 +36,8 @@ type Run struct {
 	withdrawal *Header    // the newest header that withdraws the run, or nil
 	idle       *list.Element
 
-	straysUntil mono.Time // see ExpectStrays
-	overridden  overridden
+	straysUntil mono.Time  // see ExpectStrays
+	overrides   []override // sorted by head; no more than the slices have objects
 
 	// If the last source ended because the server was unresponsive: since when it has been, and
 	// when the source's header expires.

@@ -47,7 +47,7 @@ func (r *Run) pointer(heads *saltedHeads, list *batch.CompactList, index int) *P
 		}
 	}
 	switch {
-	case header == nil, r.overridden.has(heads.guid, header):
+	case header == nil, r.isOverridden(heads, header):
 		return nil
 	case header.Withdraws():
 		c.State = Withdrawn

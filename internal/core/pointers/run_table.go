@@ -133,7 +133,7 @@ func (t *RunTable) DropSource(src *Source, now mono.Time) {
 		t.branches.delete(b)
 	}
 	if len(r.Sources) == 0 {
-		r.overridden = overridden{}
+		r.overrides = nil
 	}
 	if len(r.Sources) == 0 && !src.Header.Withdraws() {
 		r.withdrawal = nil

@@ -15,7 +15,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-func inRun(id, i int) string { return fmt.Sprint("run ", id, " object ", i) }
+// inRun names an object of a run. The GUIDs share a prefix, because users need not hash them.
+func inRun(id, i int) string { return fmt.Sprintf("%020x%020x", id, i) }
 
 // newRun returns a server's offer of a whole run of application "a" with the sequence 1.5, and the
 // run's objects.
@@ -72,24 +73,41 @@ func TestRunAndPointersAreOrderedBySequence(t *testing.T) {
 func TestDroppedTombstoneStillOverridesOlderOffers(t *testing.T) {
 	s := pointers.New(named("me"), pointers.Limits{})
 	fill(t, s, "s1", 10, 1)
-	live := func(i int) bool { return len(s.Live(keyOf(inRun(0, i), "a"), 2, 9)) > 0 }
-	for i, sequence := range []uint64{6, 4} {
+	u, slice := newRun(t, s, "s1", 0, 10)
+	offer := func(sequence uint64) *pointers.Run {
+		like, _ := put{sequence: sequence, server: "s1"}.record()
+		u.Record = &wire.BatchRecord{App: "a", Generation: like.Generation, Counter: like.Counter, Count: 10, Roots: u.Record.Roots}
+		return s.RunTable.PutSource(u, 2).Run
+	}
+	dropTombstone := func(i int, sequence uint64) {
 		d := longLived(inRun(0, i), "s1")
 		d.sequence, d.withdrawn = sequence, true
 		mustPut(t, s, d, 1, pointers.Stored)
 		s.RemovePlacement(s.Find(d.key(), named("s1")).PlacementList()[0])
 	}
-	u, _ := newRun(t, s, "s1", 0, 10)
-	s.RunTable.PutSource(u, 2)
-	if live(0) || !live(1) || !live(2) {
-		t.Errorf("live after a newer tombstone: %t, an older one: %t, none: %t", live(0), live(1), live(2))
+	wantLive := func(after string, want ...bool) {
+		t.Helper()
+		for i := range want {
+			if got := len(s.Live(keyOf(inRun(0, i), "a"), 2, 9)) > 0; got != want[i] {
+				t.Errorf("after %s, object %d is live: %t", after, i, got)
+			}
+		}
+		mustCheck(t, s)
 	}
-	u.Record = &wire.BatchRecord{App: "a", Generation: u.Record.Generation, Counter: 7, Count: 10, Roots: u.Record.Roots}
-	s.RunTable.PutSource(u, 2)
-	if !live(0) {
-		t.Error("an offer with a newer sequence has not brought the object back")
-	}
-	mustCheck(t, s)
+	dropTombstone(0, 6)
+	dropTombstone(1, 4)
+	dropTombstone(2, 10)
+	offer(5)
+	wantLive("a renewal", false, true, false, true)
+	offer(7)
+	dropTombstone(3, 8)
+	wantLive("a newer offer", true, true, false, false)
+
+	// The list is not charged, so it must not outlast the objects.
+	r := offer(7)
+	s.RunTable.Shrink(r, nil)
+	s.RunTable.AddSlice(r, slice, u.From)
+	wantLive("dropping the slice", true, true, true, true)
 }
 
 func TestRunExpiresButIsRetained(t *testing.T) {

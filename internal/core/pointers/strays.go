@@ -1,11 +1,10 @@
 package pointers
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/keyrange"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
@@ -38,16 +37,27 @@ func (s *Served) ExpectStrays(seg *Segment, now mono.Time) {
 // StraysUntil returns when the last stray copy of an object of r expires.
 func (r *Run) StraysUntil() mono.Time { return max(r.straysUntil, r.Server.straysUntil) }
 
-// overridden lists the objects of a run that were withdrawn by tombstones which this node has since
-// deleted, while a source still included them. It takes 8 bytes for each.
-type overridden struct {
-	heads []uint64 // of the GUIDs, in ascending order
-	upTo  Sequence // each tombstone had a higher one
+// An override stands for a tombstone that this node has deleted while a source of a run still
+// included its object.
+type override struct {
+	head     uint64 // of the object's first salted key
+	sequence Sequence
 }
 
-// has reports whether an object stays withdrawn although a source with the header h includes it.
-func (o overridden) has(guid idspace.ID, h *Header) bool {
-	return keyrange.Heads(o.heads).Has(keyrange.Head(guid)) && !h.Withdraws() && !h.Sequence.Above(o.upTo)
+func (r *Run) findOverride(head uint64) (at int, found bool) {
+	return slices.BinarySearchFunc(r.overrides, head, func(o override, head uint64) int {
+		return cmp.Compare(o.head, head)
+	})
+}
+
+// isOverridden reports whether an object stays withdrawn although a source with the header h
+// includes it.
+func (r *Run) isOverridden(heads *saltedHeads, h *Header) bool {
+	if len(r.overrides) == 0 || h.Withdraws() {
+		return false
+	}
+	at, found := r.findOverride(heads.of(r, 0))
+	return found && r.overrides[at].sequence.Above(h.Sequence)
 }
 
 // keepWithdrawn must precede the deletion of a tombstone. A restart of the server ends its
@@ -56,17 +66,18 @@ func (t *RunTable) keepWithdrawn(tombstone *Pointer) {
 	key := tombstone.Key()
 	heads := saltedHeads{space: *t.space, guid: key.GUID}
 	for _, m := range t.index.Find(key.GUID, key.App) {
-		p, o := m.State.pointer(&heads, m.Objects, m.Index), &m.State.overridden
+		r := m.State
+		p := r.pointer(&heads, m.Objects, m.Index)
 		if p == nil || p.Server != tombstone.Server || p.State == Withdrawn {
 			continue
 		}
-		if !tombstone.Sequence().Above(p.Sequence()) || !tombstone.Sequence().Above(o.upTo) {
+		if !tombstone.Sequence().Above(p.Sequence()) {
 			continue
 		}
-		if p.Sequence().Above(o.upTo) {
-			*o = overridden{upTo: p.Sequence()}
+		at, found := r.findOverride(heads.of(r, 0))
+		if !found {
+			r.overrides = slices.Insert(r.overrides, at, override{head: heads.of(r, 0)})
 		}
-		at, _ := slices.BinarySearch(o.heads, keyrange.Head(key.GUID))
-		o.heads = slices.Insert(o.heads, at, keyrange.Head(key.GUID))
+		r.overrides[at].sequence = tombstone.Sequence()
 	}
 }
