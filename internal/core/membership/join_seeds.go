@@ -35,9 +35,10 @@ func (j *joiner) nextAttempt() {
 }
 
 // skipUnreachableSeeds passes over the seeds that only this node's neighbors can reach, if it has a
-// link to another. Each would cost a timeout.
+// link to another. Each would cost a timeout. It does so only in the first round, because the
+// neighbors may be wrong, and because skipping would use up the rounds within seconds.
 func (j *joiner) skipUnreachableSeeds(e env.Env) {
-	if !slices.ContainsFunc(j.attempt.seeds, j.links.Linked) {
+	if j.attempt.turn > len(j.attempt.seeds) || !slices.ContainsFunc(j.attempt.seeds, j.links.Linked) {
 		return
 	}
 	for !j.links.Linked(j.seed()) && !j.candidates.unreachable.freshRelay(e, j.seed()).IsZero() {

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -232,5 +233,21 @@ func TestJoinFoundsOnceRefusalsCoverAllSeeds(t *testing.T) {
 	refuse(larger(2), larger(3))
 	if e.tables.Phase != surrogate.Active {
 		t.Errorf("phase %v after refusals through all seeds, want active", e.tables.Phase)
+	}
+}
+
+// A seed may lie about reaching another one, or stay busy for longer than its own turns take.
+func TestJoinSkipsUnreachableSeedOnlyAtFirst(t *testing.T) {
+	e := newSeeking(t)
+	amy, bob := e.ID("amy"), e.learn("bob")
+	e.links.Open(amy).Mine = wire.Use_USE_LEAF
+	e.j.addSeeds(&env.Seeds{IDs: []idspace.ID{bob}})
+	e.j.candidates.unreachable.add(e, bob, amy)
+	var asked []idspace.ID
+	for e.j.askSeed(e); e.tables.Phase == surrogate.Joining; e.j.askSeed(e) {
+		asked = append(asked, e.j.seed())
+	}
+	if asked[0] != amy || !slices.Contains(asked, bob) {
+		t.Errorf("asked %s, want amy first and bob later", e.List(asked))
 	}
 }
