@@ -37,7 +37,7 @@ type Run struct {
 	idle       *list.Element
 
 	straysUntil mono.Time  // see ExpectStrays
-	overrides   []override // sorted by head; no more than the slices have objects
+	overrides   []override // sorted by head
 
 	// If the last source ended because the server was unresponsive: since when it has been, and
 	// when the source's header expires.

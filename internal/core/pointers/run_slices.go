@@ -131,9 +131,6 @@ func (t *RunTable) setSlices(r *Run, to []Slice, payer idspace.ID) {
 	}
 	t.charge(r, -1)
 	r.used, r.payer = loadOfSlices(to), payer
-	if len(r.overrides) > r.used.pointers {
-		r.overrides = nil // They are not charged.
-	}
 	t.charge(r, 1)
 	t.changed(r)
 }

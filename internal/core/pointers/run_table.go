@@ -22,19 +22,20 @@ type RunTable struct {
 	servers  *serverTable
 	branches *BranchTable
 
-	all      schedule[*Run] // by the time at which they are due
-	byID     map[runID]*Run
-	index    catalog.Set[*Run]         // the slices
-	own      catalog.Set[SegmentState] // this node's runs; maintained by Served
-	lastID   catalog.ID
-	lacking  map[*Run]bool // runs with a source whose objects are not all held
-	idle     list.List     // of the runs whose slices no source needs, oldest first
-	live     int           // sum of Run.live
-	version  uint64        // see Store.RunChanges
-	changes  uint64        // see Store.Changes
-	wakeups  int64
-	offers   offerTally
-	overflow mono.Time // until when an offer that could not be recorded may apply
+	all       schedule[*Run] // by the time at which they are due
+	byID      map[runID]*Run
+	index     catalog.Set[*Run]         // the slices
+	own       catalog.Set[SegmentState] // this node's runs; maintained by Served
+	lastID    catalog.ID
+	lacking   map[*Run]bool // runs with a source whose objects are not all held
+	idle      list.List     // of the runs whose slices no source needs, oldest first
+	live      int           // sum of Run.live
+	version   uint64        // see Store.RunChanges
+	changes   uint64        // see Store.Changes
+	overrides int           // in all runs
+	wakeups   int64
+	offers    offerTally
+	overflow  mono.Time // until when an offer that could not be recorded may apply
 }
 
 type runID struct {
@@ -133,6 +134,7 @@ func (t *RunTable) DropSource(src *Source, now mono.Time) {
 		t.branches.delete(b)
 	}
 	if len(r.Sources) == 0 {
+		t.overrides -= len(r.overrides)
 		r.overrides = nil
 	}
 	if len(r.Sources) == 0 && !src.Header.Withdraws() {

@@ -73,11 +73,11 @@ func TestRunAndPointersAreOrderedBySequence(t *testing.T) {
 func TestDroppedTombstoneStillOverridesOlderOffers(t *testing.T) {
 	s := pointers.New(named("me"), pointers.Limits{})
 	fill(t, s, "s1", 10, 1)
-	u, slice := newRun(t, s, "s1", 0, 10)
-	offer := func(sequence uint64) *pointers.Run {
+	u, _ := newRun(t, s, "s1", 0, 10)
+	offer := func(sequence uint64) {
 		like, _ := put{sequence: sequence, server: "s1"}.record()
 		u.Record = &wire.BatchRecord{App: "a", Generation: like.Generation, Counter: like.Counter, Count: 10, Roots: u.Record.Roots}
-		return s.RunTable.PutSource(u, 2).Run
+		s.RunTable.PutSource(u, 2)
 	}
 	dropTombstone := func(i int, sequence uint64) {
 		d := longLived(inRun(0, i), "s1")
@@ -102,12 +102,29 @@ func TestDroppedTombstoneStillOverridesOlderOffers(t *testing.T) {
 	offer(7)
 	dropTombstone(3, 8)
 	wantLive("a newer offer", true, true, false, false)
+}
 
-	// The list is not charged, so it must not outlast the objects.
-	r := offer(7)
-	s.RunTable.Shrink(r, nil)
-	s.RunTable.AddSlice(r, slice, u.From)
-	wantLive("dropping the slice", true, true, true, true)
+func TestDroppedTombstonesTakeLimitedMemory(t *testing.T) {
+	const limit, size = 1 << 16, 1 << 13
+	s := pointers.New(named("me"), pointers.Limits{})
+	fill(t, s, "s1", size, limit/size+1)
+	staysWithdrawn := func(i int) bool {
+		d := longLived(inRun(i/size, i%size), "s1")
+		d.sequence, d.withdrawn = 6, true
+		s.Put(d.deposit(t, s), 1)
+		s.RemovePlacement(s.Find(d.key(), named("s1")).PlacementList()[0])
+		return len(s.Live(d.key(), 2, 9)) == 0
+	}
+	for i := range limit + 1 {
+		if got := staysWithdrawn(i); got != (i < limit) {
+			t.Fatalf("object %d stays withdrawn: %t", i, got)
+		}
+	}
+	first, _ := newRun(t, s, "s1", 0, size)
+	s.RunTable.DropSource(s.RunTable.PutSource(first, 2), 2)
+	if !staysWithdrawn(limit) {
+		t.Error("the end of a run has made no room")
+	}
 }
 
 func TestRunExpiresButIsRetained(t *testing.T) {

@@ -37,6 +37,9 @@ func (s *Served) ExpectStrays(seg *Segment, now mono.Time) {
 // StraysUntil returns when the last stray copy of an object of r expires.
 func (r *Run) StraysUntil() mono.Time { return max(r.straysUntil, r.Server.straysUntil) }
 
+// maxOverrides limits the overrides of all runs, which no budget is charged for, to 1.5 MiB.
+const maxOverrides = 1 << 16
+
 // An override stands for a tombstone that this node has deleted while a source of a run still
 // included its object.
 type override struct {
@@ -67,16 +70,17 @@ func (t *RunTable) keepWithdrawn(tombstone *Pointer) {
 	heads := saltedHeads{space: *t.space, guid: key.GUID}
 	for _, m := range t.index.Find(key.GUID, key.App) {
 		r := m.State
-		p := r.pointer(&heads, m.Objects, m.Index)
-		if p == nil || p.Server != tombstone.Server || p.State == Withdrawn {
+		if r.Server != tombstone.Server || t.overrides == maxOverrides {
 			continue
 		}
-		if !tombstone.Sequence().Above(p.Sequence()) {
+		p := r.pointer(&heads, m.Objects, m.Index)
+		if p == nil || p.State == Withdrawn || !tombstone.Sequence().Above(p.Sequence()) {
 			continue
 		}
 		at, found := r.findOverride(heads.of(r, 0))
 		if !found {
 			r.overrides = slices.Insert(r.overrides, at, override{head: heads.of(r, 0)})
+			t.overrides++
 		}
 		r.overrides[at].sequence = tombstone.Sequence()
 	}
