@@ -119,6 +119,7 @@ type joinAttempt struct {
 	turn           int          // number of attempts so far, over all rounds
 	seedAnswered   bool         // the current seed has responded to a probe
 	slow           int          // attempts that timed out although the seed was alive
+	early          bool         // skipping has led to the second round, so a timeout is not counted in slow
 	request        uint64       // call ID of the join request in flight; 0 if none
 	earlierRequest uint64       // that of the previous attempt
 	surrogate      idspace.ID   // the node that inserts this one; zero until its reply arrives

@@ -19,7 +19,8 @@ func (j *joiner) nextAttempt() {
 	if s := j.attempt.surrogate; !s.IsZero() && j.attempt.stage != incomplete {
 		unreached = j.excludeIfUnreached(s)
 	}
-	if j.attempt.seedAnswered && j.attempt.stage != refused && j.attempt.stage != incomplete && (!unreached || len(j.attempt.unreachable) > 1) {
+	timedOut := j.attempt.seedAnswered && j.attempt.stage != refused && j.attempt.stage != incomplete
+	if timedOut && !j.attempt.early && (!unreached || len(j.attempt.unreachable) > 1) {
 		slow++
 	}
 	former := j.attempt.former
@@ -36,14 +37,19 @@ func (j *joiner) nextAttempt() {
 
 // skipUnreachableSeeds passes over the seeds that only this node's neighbors can reach, if it has a
 // link to another. Each would cost a timeout. It does so only in the first round, because the
-// neighbors may be wrong, and because skipping would use up the rounds within seconds.
+// neighbors may be wrong, and because skipping would use up the rounds within seconds. A founder
+// must ask every seed.
 func (j *joiner) skipUnreachableSeeds(e env.Env) {
-	if j.attempt.turn > len(j.attempt.seeds) || !slices.ContainsFunc(j.attempt.seeds, j.links.Linked) {
+	if j.attempt.turn > len(j.attempt.seeds) || j.foundingClaim.since != 0 {
+		return
+	}
+	if !slices.ContainsFunc(j.attempt.seeds, j.links.Linked) {
 		return
 	}
 	for !j.links.Linked(j.seed()) && !j.candidates.unreachable.freshRelay(e, j.seed()).IsZero() {
 		j.attempt.turn++
 	}
+	j.attempt.early = j.attempt.turn > len(j.attempt.seeds)
 }
 
 // maxUnreachableSurrogates limits how many failed surrogates a join request asks routing to avoid.

@@ -238,16 +238,29 @@ func TestJoinFoundsOnceRefusalsCoverAllSeeds(t *testing.T) {
 
 // A seed may lie about reaching another one, or stay busy for longer than its own turns take.
 func TestJoinSkipsUnreachableSeedOnlyAtFirst(t *testing.T) {
-	e := newSeeking(t)
-	amy, bob := e.ID("amy"), e.learn("bob")
-	e.links.Open(amy).Mine = wire.Use_USE_LEAF
-	e.j.addSeeds(&env.Seeds{IDs: []idspace.ID{bob}})
-	e.j.candidates.unreachable.add(e, bob, amy)
-	var asked []idspace.ID
-	for e.j.askSeed(e); e.tables.Phase == surrogate.Joining; e.j.askSeed(e) {
-		asked = append(asked, e.j.seed())
-	}
-	if asked[0] != amy || !slices.Contains(asked, bob) {
-		t.Errorf("asked %s, want amy first and bob later", e.List(asked))
+	for name, c := range map[string]struct {
+		prepare func(joinFixture)
+		first   string
+	}{
+		"usual":    {func(joinFixture) {}, "amy"},
+		"founding": {func(e joinFixture) { e.j.foundingClaim.since = 1 }, "bob"},
+	} {
+		e := newSeeking(t)
+		amy, bob := e.ID("amy"), e.learn("bob")
+		e.links.Open(amy).Mine = wire.Use_USE_LEAF
+		e.j.addSeeds(&env.Seeds{IDs: []idspace.ID{bob}})
+		e.j.candidates.unreachable.add(e, bob, amy)
+		c.prepare(e)
+		var asked []idspace.ID
+		for e.j.askSeed(e); e.tables.Phase == surrogate.Joining; e.j.askSeed(e) {
+			asked = append(asked, e.j.seed())
+			e.j.onSeedProbed(&env.Verdict{Alive: len(asked) == 1 && asked[0] == amy})
+			if e.j.attemptTimeout() != JoinTimeout {
+				t.Fatalf("%s: the early attempt has doubled the timeout", name)
+			}
+		}
+		if asked[0] != e.ID(c.first) || !slices.Contains(asked, bob) {
+			t.Errorf("%s: asked %s, want %s first, and bob", name, e.List(asked), c.first)
+		}
 	}
 }
