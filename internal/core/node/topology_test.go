@@ -34,10 +34,13 @@ func (n *net) checkRandomMulticast(mayFail bool) {
 	live := n.alive()
 	from, prefix := n.byID[live[n.rng.IntN(len(live))]], live[n.rng.IntN(len(live))]
 	digits, query := []int{0, 0, 1, 3}[n.rng.IntN(4)], n.rng.IntN(2) == 0
-	before := n.sent[wire.KindMulticast]
+	before, began := n.sent[wire.KindMulticast], n.now
 	o := from.do(11*time.Second, func(c env.Call) env.Local {
 		return &env.MulticastRequest{Call: c, App: "test", Prefix: prefix, Digits: digits, Question: query}
 	})
+	if n.now.Sub(began) >= 10*time.Second {
+		n.run(time.Second) // After a timeout, messages may still be in flight.
+	}
 	targets := 0
 	for _, id := range live {
 		h, want := n.byID[id], 0
@@ -64,7 +67,9 @@ func TestMulticastOnNonTransitiveTopologies(t *testing.T) {
 	t.Parallel()
 	const lateRetry = 856307132 // of an unreachable node that has crashed
 	const slowJoin = 873438310  // through seeds that only the neighbors reach
-	sizetest.EachSeed(t, append(sizetest.Search(t, 1, sizetest.Of(8, 16, 100)), lateRetry, slowJoin), func(t *testing.T, seed uint64) {
+	const timeout = 473500334   // of a multicast that arrives afterwards
+	seeds := append(sizetest.Search(t, 1, sizetest.Of(8, 16, 100)), lateRetry, slowJoin, timeout)
+	sizetest.EachSeed(t, seeds, func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
 		size, mixed := 3+n.rng.IntN(15), seed%8 >= 6
 		topology := n.randomTopology(size)
