@@ -113,7 +113,7 @@ func (t *trials) hasEarned(against *Evidence, slow, chosen *estimate, now time.T
 		if slow.lateTrials == maxLateTrials {
 			calls = max(callsPerTrial, excess/delayPerCall)
 		}
-		return isOverdue || (t.delay <= delayBurst && float64(t.picks-t.lateAt) >= calls)
+		return isOverdue || (t.delay <= delayBurst && float64(t.picks-max(t.lateAt, against.tested.picks)) >= calls)
 	}
 	calls := min((minSamples+1)*max(excess, 0)*excess, callsPerTrial) // The longer the queue, the more calls were in it.
 	return isOverdue || float64(t.picks-against.tested.picks) >= calls || (against.onProbation && !isSlower(slow.time(), chosen.time()))
