@@ -109,10 +109,10 @@ func (t *trials) hasEarned(against *Evidence, slow, chosen *estimate, now time.T
 	isOverdue := now.Sub(against.tested.time) >= maxTrialInterval
 	excess := float64(min(slow.Latency, chosen.Latency)+slow.service.high-chosen.time()) / float64(chosen.time()+timeMargin)
 	if cost == 0 {
-		calls := max(callsPerLateTrial, excess/delayPerCall) * float64(callsPerLateTrial-against.headStart) / callsPerLateTrial
-		if slow.lateTrials == maxLateTrials {
-			calls = max(callsPerTrial, excess/delayPerCall)
+		if slow.lateTrials == maxLateTrials && float64(t.picks-t.lateAt) < max(callsPerTrial, excess/delayPerCall) {
+			return isOverdue
 		}
+		calls := max(callsPerLateTrial, excess/delayPerCall) * float64(callsPerLateTrial-against.headStart) / callsPerLateTrial
 		return isOverdue || (t.delay <= delayBurst && float64(t.picks-max(t.lateAt, against.tested.picks)) >= calls)
 	}
 	calls := min((minSamples+1)*max(excess, 0)*excess, callsPerTrial) // The longer the queue, the more calls were in it.

@@ -21,3 +21,26 @@ func TestLateTrialPausesAfterAnyResult(t *testing.T) {
 		}
 	}
 }
+
+// Calls to other objects of the replica renew its evidence. They must not prevent rare trials too.
+func TestRareTrialsCountFromTheLatestTrial(t *testing.T) {
+	const trialAt = 1000 // picks
+	now := time.Now()
+	slow := estimate{State: &State{lateTrials: maxLateTrials}, service: spread{high: 100 * time.Millisecond}}
+	chosen := estimate{State: &State{Latency: 50 * time.Millisecond}}
+	for _, c := range []struct {
+		sinceTrial, sinceResult uint64
+		want                    bool
+	}{
+		{callsPerTrial - 1, callsPerTrial - 1, false},
+		{callsPerTrial, callsPerLateTrial - 1, false},
+		{callsPerTrial, callsPerLateTrial, true},
+	} {
+		budget := trials{picks: trialAt + c.sinceTrial, lateAt: trialAt}
+		var against Evidence
+		against.tested = moment{now, budget.picks - c.sinceResult}
+		if got := budget.hasEarned(&against, &slow, &chosen, now, 0); got != c.want {
+			t.Errorf("%d calls after a trial, and %d after a result: trial is earned = %v, want %v", c.sinceTrial, c.sinceResult, got, c.want)
+		}
+	}
+}
