@@ -16,6 +16,13 @@ func WithTamper(t p2p.Tamper) Option {
 	}
 }
 
+// SeemJoining makes queries for n's record end as they do while it joins: they reach n, and get an
+// empty reply.
+func SeemJoining(n *Node) {
+	withhold := func(context.Context, overlay.Inbound) ([]byte, error) { return nil, nil }
+	overlayOf(n).Handle(overlay.PeerApp, overlay.Handler{Deliver: withhold})
+}
+
 // RootsOf returns the roots of the value with the given key, as seen from n.
 func RootsOf(n *Node, key string) (roots []ID) {
 	for _, salted := range overlayOf(n).SaltedKeys(GUIDFromBytes([]byte(key))) {

@@ -1,6 +1,7 @@
 package tapestry_test
 
 import (
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -50,29 +51,37 @@ func TestGetPublicKey(t *testing.T) {
 		all := routingOverlay(t, net, 3)
 		seeds := tapestry.WithSeeds(nodetest.Seeds(all[0].Host()))
 		asker := newRouting(t, net.Host(), seeds, tapestry.WithMode(tapestry.ModeClient))
-		for _, owner := range []string{"client", "value", "none"} {
+		for _, owner := range []string{"client", "value", "joining", "none"} {
 			private, public, err := crypto.GenerateECDSAKeyPair(rand.Reader)
 			if err != nil {
 				t.Fatal(err)
 			}
 			id := must(peer.IDFromPublicKey(public))
-			switch owner {
-			case "client":
-				withKey := func(cfg *libp2p.Config) error {
-					cfg.PeerKey = private
-					return nil
-				}
-				newRouting(t, net.Host(withKey), seeds, tapestry.WithMode(tapestry.ModeClient))
-				pass(5 * time.Second)
-			case "value":
+			withKey := func(cfg *libp2p.Config) error {
+				cfg.PeerKey = private
+				return nil
+			}
+			if owner == "value" || owner == "joining" {
 				if err := all[1].PutValue(t.Context(), routing.KeyForPublicKey(id), must(crypto.MarshalPublicKey(public))); err != nil {
 					t.Fatal(err)
 				}
 			}
+			switch owner {
+			case "client":
+				newRouting(t, net.Host(withKey), seeds, tapestry.WithMode(tapestry.ModeClient))
+				pass(5 * time.Second)
+			case "joining":
+				member := newRouting(t, net.Host(withKey), seeds)
+				pass(nodetest.SettleTime)
+				tapestry.SeemJoining(member.Node())
+				asker.Host().Peerstore().RemovePeer(id) // It may be the asker's router.
+			}
 			if asker.Host().Peerstore().PubKey(id) != nil {
 				t.Fatalf("%s: the key is already known", owner)
 			}
-			got, err := routing.GetPublicKey(asker, t.Context(), id)
+			ctx, cancel := context.WithTimeout(t.Context(), quickly)
+			got, err := routing.GetPublicKey(asker, ctx, id)
+			cancel()
 			if owner == "none" && err != routing.ErrNotFound {
 				t.Errorf("unknown key: %v", err)
 			} else if owner != "none" && (err != nil || !got.Equals(public)) {
