@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -34,24 +35,27 @@ func (n *net) checkRandomMulticast(mayFail bool) {
 	live := n.alive()
 	from, prefix := n.byID[live[n.rng.IntN(len(live))]], live[n.rng.IntN(len(live))]
 	digits, query := []int{0, 0, 1, 3}[n.rng.IntN(4)], n.rng.IntN(2) == 0
-	before, began := n.sent[wire.KindMulticast], n.now
+	before := n.sent[wire.KindMulticast]
+	var name string
 	o := from.do(11*time.Second, func(c env.Call) env.Local {
-		return &env.MulticastRequest{Call: c, App: "test", Prefix: prefix, Digits: digits, Question: query}
+		name = fmt.Sprintf("multicast %d", c)
+		return &env.MulticastRequest{Call: c, App: "test", Payload: []byte(name), Prefix: prefix, Digits: digits, Question: query}
 	})
-	if n.now.Sub(began) >= 10*time.Second {
-		n.run(time.Second) // After a timeout, messages may still be in flight.
-	}
-	targets := 0
+	targets, want := 0, map[idspace.ID]int{}
 	for _, id := range live {
-		h, want := n.byID[id], 0
 		if idspace.Hex.CommonPrefix(id, prefix) >= digits {
-			want = 1
+			want[id] = 1
+			targets++
 		}
-		if len(h.upcalls) > want {
-			n.t.Fatalf("%s got the message %d times", id.Short(), len(h.upcalls))
-		}
-		h.upcalls, targets = nil, targets+want
 	}
+	ended := n.now
+	n.t.Cleanup(func() { // After a timeout, messages may still be in flight.
+		for _, id := range live {
+			if got := n.byID[id].handled(name); got > want[id] {
+				n.t.Errorf("%s got the multicast that ended at %v %d times", id.Short(), ended, got)
+			}
+		}
+	})
 	complete := o.Spread == env.Spread{Reached: targets, Handled: targets}
 	admitsFailure := o.Spread.Failed > 0 && o.Spread.Reached <= targets
 	if !complete && !(mayFail && admitsFailure) {
