@@ -9,6 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/neighbormap"
 )
 
 // A child that is cut off from its parent (ADR 15) gets the multicast through a common neighbor,
@@ -104,14 +105,16 @@ func (c *Caster) canServe(s *multicastState, b *branch, id idspace.ID) bool {
 	return space.CommonPrefix(id, prefix) >= digits
 }
 
-// relayInsertion sends the insertion s to the slots that have only cut-off nodes. The join does not
-// wait for them: they often cannot reach the joining node either, and need seconds to find out.
+// relayInsertion sends the insertion s to the slots whose members are all cut off. The join does
+// not wait for them: they often cannot reach the joining node either, and need seconds to find out.
 func (c *Caster) relayInsertion(e env.Env, s *multicastState) {
 	var served []*branch
+	isMember := func(n neighbormap.Neighbor) bool { return !s.inserts(n.ID) && !c.Tables.Map.Pinned(n.ID) }
 	for _, id := range c.Tables.Away {
 		level := c.Tables.Space.CommonPrefix(c.cfg.Self, id)
 		b := &branch{kind: slotBranch, level: level, digit: c.Tables.Space.Digit(id, level), to: id, via: c.Members.Relay(id)}
-		if s.covers(level) && c.Tables.Map.FillsHole(id) && !s.inserts(id) && !b.via.IsZero() && !slices.ContainsFunc(served, b.sameSubtree) {
+		hasMember := slices.ContainsFunc(c.Tables.Map.Slot(level, b.digit), isMember)
+		if s.covers(level) && !hasMember && !s.inserts(id) && !b.via.IsZero() && !slices.ContainsFunc(served, b.sameSubtree) {
 			served = append(served, b)
 			c.sendBranch(e, s, b)
 		}
