@@ -64,6 +64,9 @@ func (r *Router) checkRoot(e env.Env, m *wire.Routed) rootCheck {
 	}
 	switch found, by := r.guard.Judge(e, r.hops.target(m), wire.IDs(m.Excluded)); found {
 	case HolesRelayed:
+		if cannotRelayJoin(m, by) {
+			return rootCheck{}
+		}
 		return rootCheck{why: unsure, wait: m.HopsLeft > 0 && r.links.Suspect(by), relay: by}
 	case HolesAsked:
 		return rootCheck{why: unsure, wait: m.HopsLeft > 0}
@@ -71,6 +74,14 @@ func (r *Router) checkRoot(e env.Env, m *wire.Routed) rootCheck {
 		return rootCheck{why: unsure}
 	}
 	return rootCheck{}
+}
+
+// cannotRelayJoin reports whether m is a join request that this node must answer although the root
+// is behind a relay. An excluded relay may be the surrogate that the joining node avoids, and would
+// reply again. Any member can insert a node.
+func cannotRelayJoin(m *wire.Routed, relay idspace.ID) bool {
+	isExcluded := slices.Contains(wire.IDs(m.Excluded), relay)
+	return ByWayOfMembers(m) || (m.BodyKind == wire.BodyKind_BODY_JOIN && isExcluded)
 }
 
 // proceedAsRoot handles a request for which the local tables select this node as root. It returns
