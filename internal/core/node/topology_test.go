@@ -28,24 +28,23 @@ func (n *net) randomTopology(size int) func(a, b *host) bool {
 	return func(a, b *host) bool { return blocked[[2]int{slices.Index(n.hosts, a), slices.Index(n.hosts, b)}] }
 }
 
-// checkRandomMulticast sends an announcement or a query from a random host to a random prefix. No
-// host may get it twice, and the result must count all live targets or report a failure.
-func (n *net) checkRandomMulticast(mayFail bool) {
+// sendRandomMulticast sends an announcement or a query from a random host to a random prefix. Only
+// its targets may get it, and none twice.
+func (n *net) sendRandomMulticast() (o *env.Outcome, targets int) {
 	n.t.Helper()
 	live := n.alive()
 	from, prefix := n.byID[live[n.rng.IntN(len(live))]], live[n.rng.IntN(len(live))]
 	digits, query := []int{0, 0, 1, 3}[n.rng.IntN(4)], n.rng.IntN(2) == 0
 	before := n.sent[wire.KindMulticast]
 	var name string
-	o := from.do(11*time.Second, func(c env.Call) env.Local {
+	o = from.do(11*time.Second, func(c env.Call) env.Local {
 		name = fmt.Sprintf("multicast %d", c)
 		return &env.MulticastRequest{Call: c, App: "test", Payload: []byte(name), Prefix: prefix, Digits: digits, Question: query}
 	})
-	targets, want := 0, map[idspace.ID]int{}
+	want := map[idspace.ID]int{}
 	for _, id := range live {
 		if idspace.Hex.CommonPrefix(id, prefix) >= digits {
 			want[id] = 1
-			targets++
 		}
 	}
 	ended := n.now
@@ -56,23 +55,36 @@ func (n *net) checkRandomMulticast(mayFail bool) {
 			}
 		}
 	})
+	if sent := n.sent[wire.KindMulticast] - before; sent > 2000*len(n.hosts) {
+		n.t.Fatalf("%d bytes for a multicast among %d hosts", sent, len(n.hosts))
+	}
+	n.t.Logf("at %v, from %s to %d digits of %s: %+v", n.now, from.id.Short(), digits, prefix.Short(), o.Spread)
+	return o, len(want)
+}
+
+// checkRandomMulticast also requires that the result counts all live targets, or reports a failure.
+func (n *net) checkRandomMulticast(mayFail bool) {
+	n.t.Helper()
+	o, targets := n.sendRandomMulticast()
 	complete := o.Spread == env.Spread{Reached: targets, Handled: targets}
 	admitsFailure := o.Spread.Failed > 0 && o.Spread.Reached <= targets
 	if !complete && !(mayFail && admitsFailure) {
-		n.t.Fatalf("at %v, from %s to %d digits of %s: %+v, want %d nodes; %v", n.now, from.id.Short(), digits, prefix.Short(), o.Spread, targets, o.Unanswered)
-	}
-	if sent := n.sent[wire.KindMulticast] - before; sent > 2000*len(n.hosts) {
-		n.t.Fatalf("%d bytes for a multicast among %d hosts", sent, len(n.hosts))
+		n.t.Fatalf("want %d nodes; unanswered: %v", targets, o.Unanswered)
 	}
 }
 
 // The blocks begin before or after the joins. In some overlays, a third of the hosts cannot relay.
 func TestMulticastOnNonTransitiveTopologies(t *testing.T) {
 	t.Parallel()
-	const lateRetry = 856307132 // of an unreachable node that has crashed
-	const slowJoin = 873438310  // through seeds that only the neighbors reach
-	const timeout = 473500334   // of a multicast that arrives afterwards
-	seeds := append(sizetest.Search(t, 1, sizetest.Of(8, 16, 100)), lateRetry, slowJoin, timeout)
+	regressions := []uint64{
+		856307132, 255720884, // a late retry of an unreachable node that has crashed
+		873438310, // a slow join through seeds that only the neighbors reach
+		473500334, // a multicast that arrives after its timeout
+		36105492,  // a joining node in the slot of an unreachable one
+		36113576,  // an excluded surrogate that is the relay to the next
+		507751300, // a multicast beside the relayed news of a join
+	}
+	seeds := append(sizetest.Search(t, 1, sizetest.Of(8, 16, 100)), regressions...)
 	sizetest.EachSeed(t, seeds, func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
 		size, mixed := 3+n.rng.IntN(15), seed%8 >= 6
@@ -87,7 +99,15 @@ func TestMulticastOnNonTransitiveTopologies(t *testing.T) {
 			}
 			n.overlay(1)
 		}
-		n.checkRandomMulticast(true)
+		n.run(500 * time.Millisecond) // A join does not wait for the members that get its news by relay.
+
+		if mixed { // An older host does not relay the news of a join, so the latest members may be unknown.
+			if o, targets := n.sendRandomMulticast(); o.Spread.Reached > targets {
+				t.Fatalf("want at most %d nodes", targets)
+			}
+		} else {
+			n.checkRandomMulticast(true)
+		}
 		n.run(30 * time.Second)
 		n.blocked = topology
 		for began := n.now; n.now.Sub(began) < 4*time.Minute; n.run(4 * time.Second) {
