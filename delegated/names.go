@@ -98,7 +98,7 @@ func (n naming) lines(body io.Reader, sampler *stores.Sampler, skipped *skippedL
 			case readErr != nil && readErr != io.EOF && readErr != bufio.ErrBufferFull:
 				err = readErr
 			case bytes.IndexByte(line, 0) >= 0:
-				err = errors.New("it has a zero byte; want one object per line, as find prints without -print0")
+				err = errors.New("it has a zero byte; want UTF-8 with one object per line, as find prints without -print0")
 			case isOnly && (readErr == bufio.ErrBufferFull || n.mayBeJoined(string(line))):
 				err = errNoLineEnds
 			case readErr == bufio.ErrBufferFull:

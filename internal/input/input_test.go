@@ -25,12 +25,8 @@ func savedForms(t *testing.T, text string) map[string]string {
 		"trailing spaces": strings.ReplaceAll(text, "\n", " \t\n"), "no last line end": strings.TrimSuffix(text, "\n"),
 	}
 	for name, e := range map[string]encoding.Encoding{
-		"utf-16":                  unicode.UTF16(unicode.LittleEndian, unicode.UseBOM),
-		"utf-16 big":              unicode.UTF16(unicode.BigEndian, unicode.UseBOM),
-		"utf-16 without mark":     unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM),
-		"utf-16 big without mark": unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM),
-		"utf-32":                  utf32.UTF32(utf32.LittleEndian, utf32.UseBOM),
-		"utf-32 big":              utf32.UTF32(utf32.BigEndian, utf32.UseBOM),
+		"utf-16":     unicode.UTF16(unicode.LittleEndian, unicode.UseBOM),
+		"utf-16 big": unicode.UTF16(unicode.BigEndian, unicode.UseBOM),
 	} {
 		encoded, err := e.NewEncoder().String(strings.ReplaceAll(text, "\n", "\r\n"))
 		if err != nil {
@@ -136,6 +132,45 @@ func TestValue(t *testing.T) {
 	}
 	if got, err := input.Value("token", strings.NewReader("#1\n")); err != nil || got != "#1" {
 		t.Errorf("a value that begins with #: %q, %v", got, err)
+	}
+}
+
+// Text that cannot be decoded is an error that gives the file and the cause, but not the value.
+func TestUndecodableText(t *testing.T) {
+	const zero, fence = "zero byte", "code fence"
+	causes := map[string]string{
+		"s3cret\x00": zero, "s3cret1\x00": zero, "s3cret\n\x00": zero, "\x00s3cret": zero, "s3cret # one\x00other": zero,
+		"```\ns3cret\n```\n": fence, "```text\ns3cret\n": fence, "```s3cret```": fence,
+	}
+	for _, e := range []encoding.Encoding{
+		unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM), unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM),
+		utf32.UTF32(utf32.LittleEndian, utf32.UseBOM), utf32.UTF32(utf32.BigEndian, utf32.UseBOM),
+	} {
+		for _, text := range []string{"s3cret", "s3cret\r\n", "# ours\ns3cret\n"} {
+			encoded, err := e.NewEncoder().String(text)
+			if err != nil {
+				t.Fatal(err)
+			}
+			causes[encoded] = zero
+		}
+	}
+	for text, cause := range causes {
+		_, inValue := input.Value("saved", strings.NewReader(text))
+		var inList error
+		for line, err := range input.Lines("saved", strings.NewReader(text)) {
+			inList = errors.Join(inList, err)
+			if err == nil && line.Text != "s3cret" {
+				t.Errorf("%q has the entry %q", text, line.Text)
+			}
+		}
+		for _, err := range []error{inValue, inList} {
+			if got := fmt.Sprint(err); !strings.HasPrefix(got, "saved:") || !strings.Contains(got, cause) || strings.Contains(got, "s3cret") {
+				t.Errorf("%q: %v, want the file and %q", text, err, cause)
+			}
+		}
+		if err := input.JSON(strings.NewReader(text), new(any), false); cause == zero && !errors.Is(err, input.ErrZeroByte) {
+			t.Errorf("%q as JSON: %v", text, err)
+		}
 	}
 }
 

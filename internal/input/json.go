@@ -21,6 +21,9 @@ func decodeUTF8(r io.Reader, into any, strict bool) error {
 	if err != nil {
 		return err
 	}
+	if bytes.IndexByte(text, 0) >= 0 {
+		return ErrZeroByte
+	}
 	d := json.NewDecoder(bytes.NewReader(text))
 	if strict {
 		d.DisallowUnknownFields()

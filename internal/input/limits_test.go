@@ -19,7 +19,7 @@ func TestJSONLimits(t *testing.T) {
 		{`[12345678, 12345678]`, `[123456789]`, "one value"},
 		{`["\",,,,", "[[[[", []]`, `["\\", 2, [3], 4]`, "one list"},
 		{`{"a":1,"b":2,"c":3}`, `{"a":1,"b":2,"c":3,"d":4}`, "one list"},
-		{"[\x001\x00]\x00", "[\x001\x00,\x002\x00,\x003\x00,\x004\x00]\x00", "one list"}, // UTF-16
+		{"\xFF\xFE[\x001\x00]\x00", "\xFF\xFE[\x001\x00,\x002\x00,\x003\x00,\x004\x00]\x00", "one list"}, // UTF-16
 		{nested(32), nested(33), "nesting"},
 		{triple(triple(triple("0"))), triple(triple(triple("{}"))), "empty values"},
 	} {

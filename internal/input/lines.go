@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"regexp"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -37,9 +36,12 @@ func Lines(file string, r io.Reader) iter.Seq2[Line, error] {
 		for at := (Line{File: file, Number: 1}); ; at.Number++ {
 			text, long, err := readLine(b)
 			entry := at
-			entry.Text = Clean(withoutComment(StripFences(text)))
-			if entry.Text != "" && long {
-				why := lineError(fmt.Sprintf("the line is longer than %d KiB: want one entry in each line", MaxLine>>10))
+			entry.Text = Clean(withoutComment(text))
+			why := checkLine(text)
+			if why == nil && entry.Text != "" && long {
+				why = lineError(fmt.Sprintf("the line is longer than %d KiB: want one entry in each line", MaxLine>>10))
+			}
+			if why != nil {
 				entry.Text = Excerpt(entry.Text)
 				if !yield(entry, entry.Wrap(why)) {
 					return
@@ -89,6 +91,32 @@ func (l Line) check() error {
 	return nil
 }
 
+// ErrZeroByte is the error for decoded text that has a zero byte.
+var ErrZeroByte error = lineError("the text has a zero byte, as in a C string, UTF-32, or UTF-16 without a byte-order mark: save it as UTF-8 without zero bytes")
+
+func checkLine(line string) error {
+	switch {
+	case strings.ContainsRune(line, 0):
+		return ErrZeroByte
+	case strings.HasPrefix(line, "```"):
+		return lineError("the line is a Markdown code fence: delete the lines that begin with ```")
+	}
+	return nil
+}
+
+// CheckFile returns an error if text has a zero byte or a code fence. It does not quote text, which
+// may be a secret.
+func CheckFile(file, text string) error {
+	at := Line{File: file}
+	for line := range strings.Lines(text) {
+		at.Number++
+		if err := checkLine(line); err != nil {
+			return at.Wrap(err)
+		}
+	}
+	return nil
+}
+
 // CheckText returns an error if text, as decoded by NewReader, contained invalid UTF-8 or zero
 // bytes.
 func CheckText(text string) error {
@@ -120,12 +148,6 @@ func StripInvisible(text string) string {
 		return r
 	}, text)
 }
-
-// codeFence matches the Markdown fence lines around text pasted from a chat or a document.
-var codeFence = regexp.MustCompile("(?m)^```.*$")
-
-// StripFences blanks lines that begin with ```, which preserves line numbers.
-func StripFences(text string) string { return codeFence.ReplaceAllString(text, "") }
 
 // Excerpt quotes a value for an error message, truncated to fit on one line.
 func Excerpt(text string) string {

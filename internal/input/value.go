@@ -14,6 +14,9 @@ func Value(file string, r io.Reader) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", file, err)
 	}
+	if err := CheckFile(file, string(b)); err != nil {
+		return "", err
+	}
 	var value, comment string
 	number := 0
 	for line := range strings.Lines(string(b)) {

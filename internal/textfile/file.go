@@ -3,20 +3,25 @@ package textfile
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"os"
 
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// Read reads a file through input.NewReader.
+// Read reads a file through input.NewReader. A zero byte is an error.
 func Read(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	return io.ReadAll(input.NewReader(f))
+	text, err := io.ReadAll(input.NewReader(f))
+	if bytes.IndexByte(text, 0) >= 0 {
+		return nil, fmt.Errorf("%s: %w", path, input.ErrZeroByte)
+	}
+	return text, err
 }
 
 // ReadPEM reads a file for encoding/pem, which silently skips a block that is indented or quoted,

@@ -44,7 +44,10 @@ func readEntries(file string, r io.Reader, checkKey func(string) error) ([]Entry
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
-	text := strings.ReplaceAll(input.StripFences(input.StripInvisible(string(b))), "\u00A0", " ")
+	text := strings.ReplaceAll(input.StripInvisible(string(b)), "\u00A0", " ")
+	if err := input.CheckFile(file, text); err != nil {
+		return nil, err
+	}
 	top, err := onlyDocument(bracketedAddress.ReplaceAllString(text, `$1"$2"$3`))
 	if err != nil {
 		return nil, withFileAndLine(file, err)

@@ -49,6 +49,9 @@ func ParseTable(file string, r io.Reader, columns ...string) (*Table, error) {
 	if strings.HasPrefix(t.text, "PK\x03\x04") || strings.HasPrefix(t.text, "\uFFFD\uFFFD\x11\uFFFD") {
 		return nil, t.errorAt(1, "this is a spreadsheet, want CSV: save it as \"CSV UTF-8\"")
 	}
+	if err := input.CheckFile(file, t.text); err != nil {
+		return nil, err
+	}
 	if err := t.findStart(); err != nil {
 		return nil, err
 	}
@@ -215,10 +218,9 @@ func (t *Table) isHeader(row Row) bool {
 	return true
 }
 
-// sanitize removes invisible characters, code fences and trailing spaces that encoding/csv would
-// reject.
+// sanitize removes invisible characters, and trailing spaces that encoding/csv would reject.
 func sanitize(text string) string {
-	return afterQuote.ReplaceAllString(input.StripFences(input.StripInvisible(text)), "\"\n")
+	return afterQuote.ReplaceAllString(input.StripInvisible(text), "\"\n")
 }
 
 // End returns an empty row after the last line, for reporting errors about the whole table.

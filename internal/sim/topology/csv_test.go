@@ -9,7 +9,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/topology"
 	"golang.org/x/text/encoding"
 	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/encoding/unicode/utf32"
 )
 
 // savedForms returns text in various encodings and with various line endings, by name.
@@ -20,12 +19,8 @@ func savedForms(t *testing.T, text string) map[string]string {
 		"trailing spaces": strings.ReplaceAll(text, "\n", " \t\n"), "no last line end": strings.TrimSuffix(text, "\n"),
 	}
 	for name, e := range map[string]encoding.Encoding{
-		"utf-16":                  unicode.UTF16(unicode.LittleEndian, unicode.UseBOM),
-		"utf-16 big":              unicode.UTF16(unicode.BigEndian, unicode.UseBOM),
-		"utf-16 without mark":     unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM),
-		"utf-16 big without mark": unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM),
-		"utf-32":                  utf32.UTF32(utf32.LittleEndian, utf32.UseBOM),
-		"utf-32 big":              utf32.UTF32(utf32.BigEndian, utf32.UseBOM),
+		"utf-16":     unicode.UTF16(unicode.LittleEndian, unicode.UseBOM),
+		"utf-16 big": unicode.UTF16(unicode.BigEndian, unicode.UseBOM),
 	} {
 		encoded, err := e.NewEncoder().String(strings.ReplaceAll(text, "\n", "\r\n"))
 		if err != nil {
@@ -94,7 +89,6 @@ func TestParseTableFormats(t *testing.T) {
 		"title":         "Measured in 2007, by us\nname,a_s,b_s\nx,1.5,-2\n",
 		"title, cells":  "Measured;;\nname;a_s;b_s\nx;1,5;-2\n",
 		"separator":     "sep=;\nname;a_s;b_s\nx;1,5;-2\n",
-		"fence":         "```csv\nname,a_s,b_s\nx,1.5,-2\n```\n",
 		"comment":       "# Measured\nname,a_s,b_s\nx,1.5,-2\n",
 		"comment, code": "# f\xFCr \"alle\nname,a_s,b_s\nx,1.5,-2\n",
 	} {
@@ -114,6 +108,8 @@ func TestParseTableRejectsAmbiguousInput(t *testing.T) {
 		"name,a_s,b_s\nx,,1\n":                  "t.csv:2: field 2 is \"\", want a number",
 		"name,a_s,b_s\nx,0x10,1\n":              "t.csv:2: field 2 is \"0x10\", want a number",
 		"name,a_s,b_s\nx,1,1\n\"y,1,1\nz,1,1\n": "t.csv:",
+		"```csv\nname,a_s,b_s\nx,1,1\n```\n":    "t.csv:1: the line is a Markdown code fence",
+		"name,a_s,b_s\nx\x00,1,1\n":             "t.csv:2: the text has a zero byte",
 		"PK\x03\x04":                            "t.csv:1: this is a spreadsheet, want CSV",
 	} {
 		if got := formatTable(text); !strings.Contains(got, want) {
