@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -33,6 +34,7 @@ type readiness struct {
 	mu      sync.Mutex
 	updated time.Time
 	last    Readiness
+	private atomic.Bool
 }
 
 func (r *readiness) current() Readiness {
@@ -40,10 +42,17 @@ func (r *readiness) current() Readiness {
 	defer r.mu.Unlock()
 	if now := time.Now(); now.Sub(r.updated) >= readinessTTL {
 		s := r.node.Status()
+		r.private.Store(s.Private)
 		reasons := health.Reasons(s.Conditions, r.details)
 		r.updated, r.last = now, Readiness{Ready: len(reasons) == 0, State: s.State, Reasons: reasons}
 	}
 	return r.last
+}
+
+// isPrivate returns a recent Status.Private, which SetAllow and SetSecrets can change.
+func (r *readiness) isPrivate() bool {
+	r.current()
+	return r.private.Load()
 }
 
 func (r *readiness) ServeHTTP(w http.ResponseWriter, _ *http.Request) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/klauspost/compress/gzhttp"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/httpbody"
+	"github.com/tapestry-dolr/tapestry/internal/httpcheck"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 )
 
@@ -35,8 +37,8 @@ const (
 	idleTimeout    = 2 * time.Minute
 )
 
-// Config configures a service. The zero value serves lookups to all clients and rejects publish
-// requests.
+// Config configures a service. The zero value serves lookups and rejects publish requests. In a
+// private overlay, it refuses the web pages of other hosts (docs/http.md).
 type Config struct {
 	// Token is the bearer token that clients must send in the Authorization header to publish or
 	// withdraw objects. If it is empty, all such requests are rejected.
@@ -63,6 +65,11 @@ type Config struct {
 	// Origins has, by application, the base URL to which the client of a path is redirected if no
 	// store has that path.
 	Origins map[tapestry.AppID]string
+	// Hosts lists the web pages that may use the service of a private overlay, and the public DNS
+	// names of the service, by host name or by a pattern such as *.example.org.
+	Hosts []string
+	// Private declares the overlay private although the node's Status does not, as with a swarm key.
+	Private bool
 }
 
 // New returns a handler that serves n.
@@ -72,6 +79,10 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	}
 	if cfg.Requests == 0 {
 		cfg.Requests = DefaultRequests
+	}
+	hosts := httpcheck.Hosts(slices.Clone(cfg.Hosts))
+	if err := hosts.Check(); err != nil {
+		return nil, fmt.Errorf("%w: delegated: Hosts: %w", tapestry.ErrOption, err)
 	}
 	cfg.Origins = maps.Clone(cfg.Origins)
 	for app, origin := range cfg.Origins { // unordered: any error will do
@@ -115,9 +126,10 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	}
 	// Health checks bypass the limits, so that they succeed while the service is overloaded.
 	outer := http.NewServeMux()
-	outer.Handle("/", guarded)
+	ready := &readiness{node: n}
+	outer.Handle("/", hosts.Guard(guarded, func() bool { return cfg.Private || ready.isPrivate() }))
 	outer.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
-	outer.Handle("GET /readyz", &readiness{node: n})
+	outer.Handle("GET /readyz", ready)
 	return withOpaquePaths(withEscapedHashes(outer)), nil
 }
 

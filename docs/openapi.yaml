@@ -12,6 +12,8 @@ info:
     An unknown path has status 404, and an unknown method 405. Below `/routing/v1`, which is the
     [Delegated Routing V1 API](https://specs.ipfs.tech/routing/http-routing-v1/), they have 400
     and 501.
+
+    In a private overlay, status 403 also means that a web page or host name is refused (http.md).
 servers:
   - url: http://{address}
     variables:
@@ -59,6 +61,7 @@ paths:
                   Providers: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/PeerRecord"}}
             application/x-ndjson:
               schema: {$ref: "#/components/schemas/PeerRecord"}
+        "403": {$ref: "#/components/responses/Foreign"}
         "422": {$ref: "#/components/responses/BadKey"}
         "429": {$ref: "#/components/responses/RateLimit"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -68,7 +71,8 @@ paths:
       tags: [http]
       summary: CORS preflight.
       responses:
-        "204": {description: All origins and request headers are allowed.}
+        "204": {description: The origin and all request headers are allowed.}
+        "403": {$ref: "#/components/responses/Foreign"}
         "429": {$ref: "#/components/responses/RateLimit"}
         "503": {$ref: "#/components/responses/Unavailable"}
 
@@ -138,6 +142,7 @@ paths:
                   Peers: {type: array, nullable: true, items: {$ref: "#/components/schemas/PeerRecord"}}
             application/x-ndjson:
               schema: {$ref: "#/components/schemas/PeerRecord"}
+        "403": {$ref: "#/components/responses/Foreign"}
         "422": {$ref: "#/components/responses/BadKey"}
         "429": {$ref: "#/components/responses/RateLimit"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -169,6 +174,7 @@ paths:
             application/vnd.ipfs.ipns-record: {}
             text/plain: {}
         "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Foreign"}
         "406": {description: Accept excludes IPNS records., content: *text}
         "429": {$ref: "#/components/responses/RateLimit"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -186,6 +192,7 @@ paths:
       responses:
         "200": {description: The record is stored.}
         "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Foreign"}
         "406": {description: Content-Type is not that of an IPNS record., content: *text}
         "429": {$ref: "#/components/responses/RateLimit"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -216,6 +223,7 @@ paths:
             application/json:
               schema: {$ref: "#/components/schemas/Replicas"}
         "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Foreign"}
         "404": {description: The object definitely has no such server., content: *text}
         "429": {$ref: "#/components/responses/RateLimit"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -248,6 +256,7 @@ paths:
             application/x-ndjson:
               schema: {$ref: "#/components/schemas/Replicas"}
         "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Foreign"}
         "429": {$ref: "#/components/responses/RateLimit"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -279,6 +288,7 @@ paths:
             application/x-ndjson:
               schema: {$ref: "#/components/schemas/Result"}
         "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Foreign"}
         "408": {$ref: "#/components/responses/SlowBody"}
         "413": {$ref: "#/components/responses/LargeBody"}
         "429": {$ref: "#/components/responses/RateLimit"}
@@ -296,6 +306,7 @@ paths:
           headers:
             Location: {required: true, schema: {type: string}}
         "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Foreign"}
         "404": {description: "No healthy store has the object, or its last server has died.", content: *text}
         "429": {$ref: "#/components/responses/RateLimit"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -318,6 +329,7 @@ paths:
             Location: {required: true, schema: {type: string}}
             Tapestry-Reason: {schema: &reason {type: string, enum: [absent, unreachable, unknown, busy]}}
         "400": {$ref: "#/components/responses/BadRequest"}
+        "403": {$ref: "#/components/responses/Foreign"}
         "404":
           description: The daemon has no store to offer, and the application has no origin.
           headers:
@@ -553,6 +565,7 @@ paths:
                       ID: {$ref: "#/components/schemas/PeerID"}
                       Addrs: {$ref: "#/components/schemas/Addresses"}
                   state: {$ref: "#/components/schemas/State"}
+        "403": {$ref: "#/components/responses/Foreign"}
         "429": {$ref: "#/components/responses/RateLimit"}
         "503": {$ref: "#/components/responses/Unavailable"}
 
@@ -567,6 +580,7 @@ paths:
           content: &readiness
             application/json:
               schema: {$ref: "#/components/schemas/Readiness"}
+        "403": {$ref: "#/components/responses/Foreign"}
         "503": {description: Not ready., content: *readiness}
 
   /healthz:
@@ -576,6 +590,7 @@ paths:
       summary: Report that the process runs.
       responses: &alive
         "200": {description: The text `ok`., content: *text}
+        "403": {$ref: "#/components/responses/Foreign"}
 
   /livez:
     get:
@@ -595,6 +610,7 @@ paths:
           content:
             text/plain: {}
             application/vnd.google.protobuf: {}
+        "403": {$ref: "#/components/responses/Foreign"}
         "500": {description: A collector has failed., content: *text}
 
 components:
@@ -606,6 +622,9 @@ components:
       description: >-
         A parameter or the body is malformed or exceeds a limit, which the response names. JSON may
         have 32 levels and strings of 8 KiB, and must not consist of thousands of empty values.
+      content: *text
+    Foreign:
+      description: The overlay is private, and the web page or the host name is neither local nor in --http-hosts.
       content: *text
     SlowBody: {description: The body did not arrive within 30 s., content: *text}
     LargeBody: {description: The body is larger than 4 MiB., content: *text}

@@ -1,4 +1,4 @@
-// Package httpcheck checks the health of an HTTP server.
+// Package httpcheck checks the health of an HTTP server, and the site that a request comes from.
 package httpcheck
 
 import (

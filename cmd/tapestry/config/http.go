@@ -8,12 +8,13 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/delegated"
+	"github.com/tapestry-dolr/tapestry/internal/httpcheck"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 )
 
 // HTTPAPI returns the limits and the origins of the HTTP API.
 func (c Config) HTTPAPI() (cfg delegated.Config, err error) {
-	cfg.Requests = c.HTTPRequests
+	cfg.Requests, cfg.Hosts = c.HTTPRequests, c.HTTPHosts
 	if c.IsSet("http_rate") || c.HTTPRate != delegated.DefaultRate {
 		cfg.Rate = cmp.Or(c.HTTPRate, -1)
 	}
@@ -21,8 +22,12 @@ func (c Config) HTTPAPI() (cfg delegated.Config, err error) {
 	return cfg, err
 }
 
-// origins parses HTTPOrigin. Its errors do not quote an entry, which may hold a password.
+// origins checks HTTPHosts, and parses HTTPOrigin. Its errors do not quote an entry of the latter,
+// which may hold a password.
 func (c Config) origins() (map[tapestry.AppID]string, error) {
+	if err := httpcheck.Hosts(c.HTTPHosts).Check(); err != nil {
+		return nil, fmt.Errorf("http_hosts: %w", err)
+	}
 	all := map[tapestry.AppID]string{}
 	for i, entry := range c.HTTPOrigin {
 		app, origin, ok := strings.Cut(entry, "=")

@@ -92,6 +92,7 @@ type Config struct {
 	ProxyNames            []string      `koanf:"proxy_names" group:"Service" is:"reloads restricts" without:"the proxy reaches all services" within:"proxy" help:"\"NAME [KEY=VALUE]...\": a service that the proxy may reach, with options as for connect; repeatable (default: all)"`
 	HTTPRate              float64       `koanf:"http_rate" group:"HTTP and IPFS" default:"100" help:"maximum requests per second per HTTP client; 0 means unlimited (default: 100, and unlimited on loopback)"`
 	HTTPOrigin            []string      `koanf:"http_origin" group:"HTTP and IPFS" help:"APP=URL: redirect requests for the paths of an application to this base URL if no store has them; repeatable"`
+	HTTPHosts             []string      `koanf:"http_hosts" group:"HTTP and IPFS" is:"access" help:"in a private overlay, host name of a web page that may use the HTTP API, or public name by which browsers or a local proxy reach --http or --health; repeatable (default: only local pages and names)"`
 	HTTPConnections       int           `koanf:"http_connections" group:"HTTP and IPFS" default:"1024" help:"maximum HTTP connections (default: 1024)"`
 	HTTPClientConnections int           `koanf:"http_client_connections" group:"HTTP and IPFS" default:"256" help:"maximum connections per HTTP client; use 0 (unlimited) behind a proxy (default: 256)"`
 	HTTPRequests          int           `koanf:"http_requests" group:"HTTP and IPFS" default:"512" help:"maximum concurrent HTTP requests (default: 512)"`

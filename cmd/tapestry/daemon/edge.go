@@ -23,6 +23,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/sameorigin"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/live"
 	"github.com/tapestry-dolr/tapestry/delegated"
+	"github.com/tapestry-dolr/tapestry/internal/httpcheck"
 	"github.com/tapestry-dolr/tapestry/metrics"
 )
 
@@ -78,7 +79,7 @@ func (d *Daemon) openEdge() error {
 	if err := d.edge.public.open(d.cfg.HTTP, clients, d.traces.wrap(handler), d.log); err != nil {
 		return fmt.Errorf("http: %w", err)
 	}
-	monitoring := d.monitoringHandler(handler)
+	monitoring := httpcheck.Hosts(d.cfg.HTTPHosts).Guard(d.monitoringHandler(handler), func() bool { return len(d.guard.access.By) > 0 })
 	if err := d.edge.health.open(d.cfg.Health, delegated.Limits{PerClient: -1}, monitoring, d.log); err != nil {
 		return fmt.Errorf("health: %w", err)
 	}
@@ -121,6 +122,7 @@ func (d *Daemon) delegated() (http.Handler, error) {
 	}
 	cfg.CurrentToken, cfg.Registry = d.guard.token, d.edge.metrics()
 	cfg.Except, cfg.Names = []tapestry.AppID{content.App}, content.ParseObject
+	cfg.Private = len(d.guard.access.By) > 0
 	return delegated.New(d.node, cfg)
 }
 

@@ -88,7 +88,7 @@ var layers = []Package{
 	{Path: "internal/sim", Layer: 7},
 	{Path: ".", Layer: 8},
 	{Path: "docs", Layer: 8},
-	{Path: "delegated", Layer: 9, Only: []string{".", "internal/health", "internal/host", "internal/httpbody", "internal/input", "internal/job", "internal/lru", "internal/overlay", "internal/service"}},
+	{Path: "delegated", Layer: 9, Only: []string{".", "internal/health", "internal/host", "internal/httpbody", "internal/httpcheck", "internal/input", "internal/job", "internal/lru", "internal/overlay", "internal/service"}},
 	{Path: "aggregate", Layer: 9, Only: []string{"aggregate"}},
 	{Path: "metrics", Layer: 9, Only: []string{"."}},
 	{Path: "mirror", Layer: 9, Only: []string{".", "mirror", "transfer", "internal/atomicfile", "internal/httpbody", "internal/job", "internal/lru", "internal/replicas", "internal/shastate", "internal/socket", "internal/statfs", "internal/textfile"}},
