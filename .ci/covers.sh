@@ -61,14 +61,11 @@ covers wire "${simulator[@]}" "${benchmarks[@]}"
 covers scale "${pointers[@]}" "${benchmarks[@]}"
 covers scale_large "${pointers[@]}" "${benchmarks[@]}"
 covers chaos_short "${core[@]}" "${library[@]}" "${storage[@]}" internal/test/chaos
-covers older "${formats[@]}" "${storage[@]}" "${command[@]}" .ci/checks/older{,-mirror,-access}
 covers upgrade "${formats[@]}" internal/test/chaos .ci/checks/upgrade
-covers rolling "${formats[@]}" "${benchmarks[@]}"
-covers rolling_server_first "${formats[@]}" "${benchmarks[@]}"
 
 covers images "${mirror[@]}" .ci/interop/images
 covers models "${mirror[@]}" .ci/interop/models
-covers helia delegated .ci/interop/helia
+covers helia delegated internal/httpcheck .ci/interop/helia
 covers page cmd/tapestry/live .ci/interop/page
 covers stores "${stores[@]}" .ci/checks/stores
 covers kubo delegated cmd/tapestry/kubo .ci/interop/kubo
@@ -97,7 +94,6 @@ covers roaming internal/host "${services[@]}" cmd/tapestry/forward .ci/checks/ro
 covers services "${services[@]}" cmd/tapestry/forward .ci/checks/services
 covers store_clients "${stores[@]}" docs/stores.md .ci/checks/store-clients
 covers package_cache "${mirror[@]}" docs/packages.md .ci/checks/package-cache
-covers removal internal/host/rostersync internal/service/access .ci/checks/older-removal
 covers cluster deploy .ci/interop/kubernetes
 covers release "${modules[@]}" deploy
 covers debian deploy .ci/checks/debian

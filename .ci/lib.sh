@@ -1,10 +1,12 @@
 # Functions shared by the scripts in .ci. Source this file from the repository root.
 # shellcheck shell=bash
 
-# The released commits, oldest first. Their protocol and state formats stay supported
-# (docs/protocol.md §9).
+# The commit of the latest release, whose programs and nodes keep working (docs/protocol.md §9).
 # shellcheck disable=SC2034 # used by callers
-releases=(925132a eaa536a1 ba19e893 527e144b 32bcb0de 69c3e0c7 44b4c47a 2ceba224 279bfde8)
+latest_release=5894b4f2
+
+# Daemons without a secret form open overlays, on loopback or in network namespaces.
+export TAPESTRY_PRIVATE=false
 
 # Exit status of a check that could not run. The step runner reports it as not run.
 skipped=77
@@ -134,21 +136,8 @@ need_release() {
 	release=$cached
 }
 build_release() {
-	mkdir src && extract_commit "$1" "$2" src && go build -C src -buildvcs=false -o ../tapestry ./cmd/tapestry
+	mkdir src && git -C "$1" archive "$2" | tar -x -C src && go build -C src -buildvcs=false -o ../tapestry ./cmd/tapestry
 }
-
-# extract_commit REPOSITORY COMMIT DIR extracts a commit so that it builds. Releases up to 0.3.0 require
-# module versions that not every proxy serves. The substitutes change no protocol and no stored format.
-extract_commit() (
-	git -C "$1" archive "$2" | tar -x -C "$3" && cd "$3" || exit
-	grep -q 'go-ds-leveldb v0.5.2' go.mod || exit 0
-	rm -rf examples/contentstore
-	sed -i 's|CAFxX/httpcompression|klauspost/compress/gzhttp|; s/httpcompression\.DefaultAdapter/gzhttp.NewWrapper/; s/httpcompression\./gzhttp./g' delegated/*.go
-	go mod edit -droprequire github.com/CAFxX/httpcompression \
-		-replace github.com/libp2p/go-libp2p-kbucket=github.com/libp2p/go-libp2p-kbucket@v0.8.0 \
-		-replace github.com/ipfs/go-ds-leveldb=github.com/ipfs/go-ds-leveldb@v0.5.3
-	go mod tidy -e
-)
 
 # build_tapestry builds the working tree's command as $scratch/tapestry. The steps of one run share
 # $SHARED_BIN, so that the command is linked only once.
@@ -204,9 +193,6 @@ start_mirror() {
 		>"$scratch/$1.out" 2>"$scratch/$1.log" &
 	wait_for_line "$scratch/$1.out" 'read' >/dev/null
 }
-
-# no_disk_floor PROGRAM prints the flag that lets its mirror cache on a nearly full disk, if it has one.
-no_disk_floor() { [[ $("$1" daemon --help) != *--mirror-min-free* ]] || echo --mirror-min-free=0; }
 
 # mirror_of NAME and address_of NAME print a daemon's mirror as HOST:PORT, and its libp2p address.
 mirror_of() { wait_for_line "$scratch/$1.out" 'mirror  *http://'; }

@@ -18,14 +18,6 @@ tree_state() { git status --porcelain -- . ":^$passes"; git diff -- . ":^$passes
 
 step_clean() { tree_state | diff "$scratch/start" - || fail 'the checks modified the working tree'; }
 
-# check_release COMMIT checks the compatibility with the daemon and state directory of a release.
-check_release() {
-	run .ci/checks/older "$1"
-	[ "$1" != "${releases[0]}" ] || return 0 # it has no mirror
-	run .ci/checks/older-mirror "$1"
-	run .ci/checks/older-access "$1"
-}
-
 # run_steps [STEP…] runs the given steps, or the default ones, and prints a summary.
 # run_steps --list prints the default steps.
 run_steps() {

@@ -18,8 +18,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry"
 	etcd "go.etcd.io/etcd/client/v3"
+
+	"github.com/tapestry-dolr/tapestry"
 )
 
 func tempDir() string {
@@ -106,7 +107,7 @@ func startDaemons(ctx context.Context) []benchmark {
 	secretFile, tokenFile := filepath.Join(dir, "secret"), filepath.Join(dir, "token")
 	check(os.WriteFile(tokenFile, []byte(apiToken), 0o600))
 	apis := []string{httpAddr, freeAddr(), freeAddr(), freeAddr(), freeAddr()}
-	extra := []string{"--http-rate", "0", "--admin", adminAddr}
+	extra := []string{"--private=false", "--http-rate", "0", "--admin", adminAddr}
 	check(os.WriteFile(secretFile, []byte(tapestry.NewSecret()), 0o600))
 	for i := range 5 {
 		args := append([]string{"daemon", "--state", state(i), "--listen", listenAddrs[*transport], "--http", apis[i], "--http-token-file", tokenFile}, extra...)

@@ -46,7 +46,7 @@ func startDaemon(binary, dir string, index int, flags []string) (*daemon, error)
 		return nil, err
 	}
 	defer output.Close()
-	args := []string{"daemon", "--state", dir, "--listen", address(index), "--port-mapping=false"}
+	args := []string{"daemon", "--state", dir, "--listen", address(index), "--port-mapping=false", "--private=false"}
 	cmd := exec.Command(binary, append(args, flags...)...)
 	cmd.Env = append(os.Environ(), "GOLOG_LOG_LEVEL=warn,tapestry/rt=debug") // logs neighbor changes
 	cmd.Stdout = output

@@ -113,7 +113,7 @@ func (c *cluster) checkLookups(ctx context.Context) *tally {
 	c.add("lookups", float64(len(during.latencies)))
 	c.add("false absent", float64(during.counts[absent]))
 	c.add("unknown", float64(during.counts[unknown]))
-	if c.phase == "term" || c.upgrade != "" {
+	if c.phase == "term" {
 		c.add("absent before the server has restored", float64(during.counts[absentInRestore]))
 	}
 	if n := during.counts[absent]; n > 0 {

@@ -5,7 +5,6 @@
 //
 //	go build -C bench -o /tmp/scale ./scale
 //	/tmp/scale -members 32 -objects 200000 [-baseline OLD] TAPESTRY
-//	/tmp/scale -members 8 -objects 200000 -baseline OLD -upgrade server-last TAPESTRY
 //
 // One daemon, the server, publishes the objects; the others are holders. Then these phases run:
 //
@@ -22,8 +21,6 @@
 //
 // With -store, a content store announces the objects over HTTP instead. It sends the same list
 // again, then one with 1 % changed, and then dies and returns.
-//
-// With -upgrade, daemons of the baseline hold the objects, and are replaced one by one.
 //
 // The command fails if the binary under test reports a published object absent, misses one after a
 // phase, finds a withdrawn one, or does not settle; or if, during the publish, a lookup fails,
@@ -57,25 +54,20 @@ type config struct {
 	members, objects        int
 	seed                    uint64
 	phases, baselinePhases  []string
-	upgrade                 string
-	percent                 float64
 	rate, sample            int
-	idle, quiet, pause      time.Duration
+	idle, quiet             time.Duration
 	limit, timeout, slowP99 time.Duration
 	keep, private, store    bool
 }
 
 func parseFlags() config {
 	var c config
-	flag.StringVar(&c.baseline, "baseline", "", "`binary` to compare with, or to upgrade from")
+	flag.StringVar(&c.baseline, "baseline", "", "`binary` to compare with")
 	flag.IntVar(&c.members, "members", 5, "number of daemons")
 	flag.IntVar(&c.objects, "objects", 200_000, "number of objects")
 	flag.Uint64Var(&c.seed, "seed", 1, "seed of the node IDs and GUIDs")
 	names := flag.String("phases", "join,holder,kill,term", "phases after the publish, in order; may be empty")
 	baselineNames := flag.String("baseline-phases", "same", "phases of the baseline")
-	flag.StringVar(&c.upgrade, "upgrade", "", "run a rolling upgrade in this `order`: server-first or server-last")
-	flag.Float64Var(&c.percent, "percent", 72, "percentage of --max-pointer-memory in use before the upgrade")
-	flag.DurationVar(&c.pause, "pause", 10*time.Second, "time between the replacements of the upgrade")
 	flag.IntVar(&c.rate, "rate", 20, "background lookups per second")
 	flag.IntVar(&c.sample, "sample", 50, "lookups by each daemon after a phase")
 	flag.DurationVar(&c.idle, "idle", 10*time.Second, "time for which the idle rates are measured")
@@ -108,12 +100,6 @@ func (c config) validate() error {
 		return errors.New("want at least 2 members, and positive -objects, -rate, -sample, -idle and -quiet")
 	case c.store && (c.baseline != "" || c.objects < 100):
 		return errors.New("-store takes no -baseline, and requires at least 100 objects")
-	case c.upgrade == "":
-		return nil
-	case c.upgrade != serverFirst && c.upgrade != serverLast:
-		return fmt.Errorf("unknown order %q: want %s or %s", c.upgrade, serverFirst, serverLast)
-	case c.baseline == "" || c.members > maxCatalogMembers || c.percent <= 0:
-		return fmt.Errorf("-upgrade requires -baseline, at most %d members and a positive -percent", maxCatalogMembers)
 	}
 	return nil
 }
@@ -160,15 +146,12 @@ func run(c config) error {
 	defer cancel()
 
 	scenario := (*cluster).benchmark
-	if c.upgrade != "" {
-		scenario = (*cluster).rollingUpgrade
-	}
 	if c.store {
 		scenario = (*cluster).storeBenchmark
 	}
 	tested, err := runCluster(ctx, c, scenario)
 	var baseline report
-	if err == nil && c.baseline != "" && c.upgrade == "" {
+	if err == nil && c.baseline != "" {
 		old := c
 		old.binary = c.baseline
 		old.phases = c.baselinePhases

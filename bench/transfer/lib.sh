@@ -32,10 +32,10 @@ retry() {
 # start_daemons starts the daemons a and b with default settings, and sets $sender and $receiver.
 # shellcheck disable=SC2034 # used by callers
 start_daemons() {
-	start "$tapestry" daemon --state a --listen 127.0.0.1:24160
+	start "$tapestry" daemon --private=false --state a --listen 127.0.0.1:24160
 	sender=$pid
 	retry "$tapestry" status --state a --wait
-	start "$tapestry" daemon --state b --listen 127.0.0.1:24161 --seed 127.0.0.1:24160
+	start "$tapestry" daemon --private=false --state b --listen 127.0.0.1:24161 --seed 127.0.0.1:24160
 	receiver=$pid
 	retry "$tapestry" status --state b --wait
 }

@@ -49,7 +49,7 @@ check_private() {
 
 # Without the secret, a pod can neither join the overlay nor reach a mirror. With it, the same pod joins.
 check_foreign_pod() {
-	local join='args: [--network, mirror, --seed, mirror, --join-timeout, 20s'
+	local join='args: [--private=false, --network, mirror, --seed, mirror, --join-timeout, 20s'
 	deploy
 	expect '^Error.*secret' run_pod n1 "$image" "$join]"
 	expect '^Error.*secret' run_pod n1 "$image" "$join, --secret-file, /secret/secret], volumeMounts: [{name: s, mountPath: /secret}]" \
