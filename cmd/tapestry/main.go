@@ -17,5 +17,5 @@ import (
 
 func main() {
 	health.OmitGoAdvice()
-	os.Exit(run(os.Args[1:]))
+	os.Exit(run(hideTokens(os.Args[1:])))
 }
