@@ -77,6 +77,8 @@ func StorePath(dir string) string { return filepath.Join(dir, storeDir) }
 
 // OpenStore opens the datastore in dir, which must be locked. For onChange, see ldbstore.Open.
 func OpenStore(dir string, onChange func(error)) (*ldbstore.Store, error) {
+	// LevelDB would let all users read the paths and values in it. Open reports a disk that fails.
+	_ = os.Mkdir(StorePath(dir), 0o700)
 	store, err := ldbstore.Open(StorePath(dir), onChange)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w: %w", StorePath(dir), overlay.ErrDatastore, withAdvice(dir, err))

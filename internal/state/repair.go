@@ -57,18 +57,18 @@ func keepDamaged(path string) error {
 	return writeFile(path+".damaged", data)
 }
 
-// restrictModes makes the key and the secrets private if a restore has opened them to all users.
+// restrictModes makes the key, the secrets and the datastore private if all users can access them.
 func restrictModes(dir string) {
 	if runtime.GOOS == "windows" {
 		return // Modes do not describe access there.
 	}
-	for _, name := range []string{keyFile, signerFile, secretFile, secretFile + ".old", secretFile + ".damaged"} {
+	for _, name := range []string{keyFile, signerFile, secretFile, secretFile + ".old", secretFile + ".damaged", storeDir} {
 		path := filepath.Join(dir, name)
 		info, err := os.Lstat(path)
-		if err != nil || !info.Mode().IsRegular() || info.Mode()&0o006 == 0 {
+		if err != nil || info.Mode()&fs.ModeSymlink != 0 || info.Mode()&0o006 == 0 {
 			continue
 		}
-		if err := os.Chmod(path, 0o600); err != nil {
+		if err := os.Chmod(path, info.Mode()&0o700); err != nil {
 			logger.Warnw("the mode of a secret file gives all users access", "error", err)
 		}
 	}

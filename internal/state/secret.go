@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -46,7 +47,7 @@ func ReadSecrets(path string) (secrets []string, err error) {
 		return nil, err
 	}
 	if input.CheckText(text) != nil {
-		return nil, fmt.Errorf("%s is not a text file; %s", path, secretAdvice)
+		return nil, cmp.Or(input.CheckFile(path, text), fmt.Errorf("%s is not a text file; %s", path, secretAdvice))
 	}
 	if _, err := token.Parse(text); err == nil {
 		return nil, fmt.Errorf("%s contains a token, not a secret: pass it to --join-file", path)
@@ -60,7 +61,7 @@ func ReadSecrets(path string) (secrets []string, err error) {
 		return nil, fmt.Errorf("%s contains no secret; %s", path, secretAdvice)
 	}
 	if err := records.CheckSecrets(secrets); err != nil {
-		return nil, fmt.Errorf("%s contains %w; %s", path, err, secretAdvice)
+		return nil, cmp.Or(input.CheckFile(path, text), fmt.Errorf("%s contains %w; %s", path, err, secretAdvice))
 	}
 	return secrets, nil
 }
