@@ -101,8 +101,8 @@
 //
 // # Compatibility
 //
-// Programs written against releases 0.1.0 to 0.9.0 keep working, their data opens, and their nodes
-// share an overlay with this release; CHANGELOG.md lists the upgrade steps. Nodes speak the libp2p
-// protocol /tapestry/NETWORK/1.0.0, and docs/protocol.md specifies how they negotiate versions and
-// features. The JSON encoding of [Status] only gains fields.
+// Programs that follow the manual of release 0.10.0 keep working, apart from the upgrade steps in
+// CHANGELOG.md, and their nodes share an overlay with this release. The data of all releases opens.
+// Nodes speak the libp2p protocol /tapestry/NETWORK/1.0.0, and docs/protocol.md specifies how they
+// negotiate versions and features. The JSON encoding of [Status] only gains fields.
 package tapestry

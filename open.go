@@ -33,6 +33,11 @@ type Config struct {
 	// node becomes its signer, which can remove hosts; see [Node.LockOverlay].
 	Create bool
 
+	// AllowOpen lets the node be part of an overlay that anyone can join. Without it, a node that has
+	// no token, secret, [WithAllow] or operator of [WithAdmission] is an [ErrOption]. With any of
+	// these, or with Create, it has no effect.
+	AllowOpen bool
+
 	// Listen holds the addresses to listen on, in the forms of [ListenOn]. The default is ":0". Port 0
 	// selects a free port, which the node saves in Dir so that its invitations stay valid. Set a port
 	// if a firewall must let it through.
@@ -80,8 +85,9 @@ func open(ctx context.Context, cfg Config, opts []Option) (_ *Node, err error) {
 			err = errors.Join(err, c.Close())
 		}
 	}
+	hasOperator := s.admission != nil && len(s.admission.Rules.Operators) > 0
 	p, err := state.OpenProgramWithin(ctx, state.Request{
-		Dir: cfg.Dir, Token: cfg.Token, Create: cfg.Create,
+		Dir: cfg.Dir, Token: cfg.Token, Create: cfg.Create, NeedsNoSecret: cfg.AllowOpen || s.allow != nil || hasOperator,
 		HasSeeds: len(s.seeds) > 0, Secret: s.secret, Network: s.network, DefaultNetwork: DefaultNetwork,
 	})
 	if err != nil {

@@ -138,7 +138,7 @@ func TestOpenEndsWithItsContext(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
-	_, err := tapestry.Open(ctx, tapestry.Config{Listen: []string{"127.0.0.1:0"}}, tapestry.WithSeeds(tapestry.SeedList{}))
+	_, err := tapestry.Open(ctx, tapestry.Config{AllowOpen: true, Listen: []string{"127.0.0.1:0"}}, tapestry.WithSeeds(tapestry.SeedList{}))
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v", err)
 	}
@@ -226,8 +226,17 @@ func TestOpenRejoinsOverlayWithoutSecret(t *testing.T) {
 	if _, err := first.Invite(); !errors.Is(err, tapestry.ErrOption) {
 		t.Errorf("Invite without a secret: %v", err)
 	}
-	cfg := tapestry.Config{Dir: t.TempDir()}
-	_ = mustOpen(t, cfg, tapestry.WithSeeds(nodetest.Seeds(h)), tapestry.WithNetwork("public")).Shutdown(t.Context())
+	refused := func(cfg tapestry.Config, opts ...tapestry.Option) {
+		if _, err := tapestry.Open(t.Context(), cfg, opts...); !errors.Is(err, tapestry.ErrOption) || !strings.Contains(err.Error(), "AllowOpen") {
+			t.Errorf("without consent: %v", err)
+		}
+	}
+	join := []tapestry.Option{tapestry.WithSeeds(nodetest.Seeds(h)), tapestry.WithNetwork("public")}
+	cfg := tapestry.Config{Dir: t.TempDir(), AllowOpen: true}
+	refused(tapestry.Config{Dir: cfg.Dir}, join...)
+	_ = mustOpen(t, cfg, join...).Shutdown(t.Context())
+	refused(tapestry.Config{Dir: cfg.Dir})
+	_ = mustOpen(t, tapestry.Config{Dir: cfg.Dir}, tapestry.WithAllow(func(peer.ID) bool { return true })).Shutdown(t.Context())
 	awaitNeighbor(t, mustOpen(t, cfg), first)
 }
 

@@ -1,7 +1,9 @@
 # A node in a container: one static program, no shell, no root, and no simulator.
 #
 #	docker build -f deploy/Dockerfile -t tapestry .
-#	docker run -v tapestry:/var/lib/tapestry -p 4160:4160/udp -p 4160:4160/tcp tapestry --seed ADDRESS
+#	docker run -v tapestry:/var/lib/tapestry -p 4160:4160/udp -p 4160:4160/tcp tapestry
+#
+# That creates a private overlay. To join one, add -e TAPESTRY_JOIN=TOKEN.
 FROM golang:1.26 AS build
 WORKDIR /src
 COPY go.mod go.sum ./

@@ -1,6 +1,6 @@
-# An overlay of three or more nodes as a StatefulSet. To install it:
+# A private overlay of three or more nodes as a StatefulSet. To install it:
 #
-#   kubectl create secret generic tapestry-token --from-literal=token="$(openssl rand -hex 32)" --from-literal=network="k8s-$(openssl rand -hex 8)"
+#   kubectl create secret generic tapestry-token --from-literal=token="$(openssl rand -hex 32)" --from-literal=secret="$(openssl rand -hex 32)"
 #   kubectl apply -f deploy/kubernetes.yaml
 #
 # To upgrade it, run only the second command.
@@ -64,8 +64,9 @@ spec:
         - name: tapestry
           image: tapestry # built by deploy/Dockerfile
           env:
-            # Open overlays with the same name merge when a pod of one gets a former address of the other. The name is in the Secret,
-            # so that no upgrade changes it. An installation whose Secret lacks the key keeps the name "default".
+            # Only daemons get this secret. Clients get the token below, with which they can publish, but not join.
+            - {name: TAPESTRY_SECRET_FILE, value: /etc/tapestry/secret}
+            # Stored data belongs to the overlay's name, so that is in the Secret, where no upgrade changes it. The default is "default".
             - name: TAPESTRY_NETWORK
               valueFrom:
                 secretKeyRef: {name: tapestry-token, key: network, optional: true}

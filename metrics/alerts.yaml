@@ -25,16 +25,9 @@ groups:
         annotations:
           summary: "A part of {{ $labels.instance }} does not work ({{ $labels.kind }})"
           description: "tapestry status gives the cause and the fix."
-      - alert: TapestryAccessWidened
-        expr: tapestry_conditions{kind=~"access_widened|access_setting_empty"} > 0
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} runs without an access restriction ({{ $labels.kind }})"
-          description: "A restriction has been removed, or its setting is empty. tapestry status names it, and gives the fix."
-      # One alert for each kind, because all neighbors report a failed host. Other access is a choice.
+      # One alert for each kind, because all neighbors report a failed host. The kind access is a choice.
       - alert: TapestryWarning
-        expr: count by (job, kind) (tapestry_conditions{severity="warning", kind!~"access|access_widened|access_setting_empty"} > 0)
+        expr: count by (job, kind) (tapestry_conditions{severity="warning", kind!="access"} > 0)
         for: 15m
         labels: {severity: info}
         annotations:

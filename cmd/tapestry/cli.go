@@ -69,7 +69,7 @@ commands connect to a local daemon: the one selected by --state, otherwise the c
 otherwise the systemd service. The commands daemon, join, demo, sim, id, admit, version, completion,
 mirror install and mirror uninstall do not need a running daemon.`,
 		Example: `  tapestry demo
-  tapestry daemon --private
+  tapestry daemon
   tapestry invite
   tapestry publish photos
   tapestry get 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c -o photo.jpg`,

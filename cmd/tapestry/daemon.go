@@ -8,11 +8,9 @@ import (
 	"log/slog"
 	"os"
 	"regexp"
-	"runtime"
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
@@ -22,6 +20,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/localpath"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/logtap"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
@@ -32,15 +31,14 @@ func (c *cli) daemon() *cobra.Command {
 		Use:        "daemon",
 		Short:      "Run an overlay node",
 		SuggestFor: []string{"start", "up", "init", "serve", "run"},
-		Long: `Run a node. With --private it creates a private overlay, which other daemons join with the
-token from "tapestry invite". Without a secret the overlay is open to anyone who can reach it.
+		Long: `Run a node. The first start creates a private overlay, which other daemons join with the token from
+"tapestry invite". Anyone can join an overlay only if its daemons run with --private=false.
 
 The daemon joins through the token or the bootstrap peers given with --seed, retrying until one
-responds. Without either, it rejoins through the neighbors saved by its last run, or starts a
-new overlay if there are none.
+responds. Without either, it rejoins through the neighbors saved by its last run.
 
-A daemon that lacks a restriction of an earlier run, such as --operator or --allow-file, warns
-until you run "tapestry reload --confirm-access". At a terminal, it first waits 10 s for Ctrl-C.
+A start that lacks a restriction of the last run, such as --operator or --allow-file, fails.
+"tapestry reload --confirm-access" drops a restriction.
 
 After joining, the daemon prints its IDs and addresses and republishes the objects that it
 published before the restart.
@@ -52,12 +50,12 @@ configuration, so on Unix the daemon keeps running when its terminal closes.
 Flags override environment variables, which override the YAML config file. For example,
 --max-links, TAPESTRY_MAX_LINKS and max_links are the same setting.`,
 		Example: `  # Start a private overlay, and join it on another host
-  tapestry daemon --private
+  tapestry daemon
   tapestry daemon --join TOKEN
 
   # Start an open overlay, and join it
-  tapestry daemon
-  tapestry daemon --seed 192.0.2.7`,
+  tapestry daemon --private=false
+  tapestry daemon --private=false --seed 192.0.2.7`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 && token.Redact(args[0]) != args[0] {
 				return errors.New("a token needs a flag: tapestry daemon --join TOKEN")
@@ -116,13 +114,12 @@ func (c *cli) serve(ctx context.Context, cmd *cobra.Command, hangups <-chan os.S
 	options := daemon.Options{
 		Version: thisBuild().Version, Log: log, Level: &c.output.level, Show: c.printMessage, Settings: load, Conditions: c.output.conditions,
 		Trying:    func(why error) { c.notify(statusText("not joined yet, retrying: " + why.Error())) },
-		Widened:   func(warnings []tapestry.Condition) error { return c.warnOfWidenedAccess(ctx, warnings) },
 		RecentLog: func() []control.LogEntry { return logEntries(c.output.tap.Recent()) },
 		Stop:      stop,
 	}
 	d, err := interruptible(ctx, abandonTimeout, func() (*daemon.Daemon, error) { return daemon.Start(cfg, options) })
 	if errors.Is(err, daemon.ErrLocked) {
-		c.stateFlag = " --socket " + shellWord(runningSocket(cfg)) // A config file may have selected it.
+		c.stateFlag = " --socket " + localpath.ShellWord(runningSocket(cfg)) // A config file may have selected it.
 		return lockedError{err, lockHolder(ctx, cfg)}
 	}
 	if err != nil {
@@ -255,7 +252,6 @@ func (c *cli) printReady(cmd *cobra.Command, d *daemon.Daemon, cfg config.Config
 		termui.OptionalRow(w, "admin", about.Admin)
 		termui.OptionalRow(w, "mirror", about.Mirror)
 		termui.OptionalRow(w, "access", about.Access.Text())
-		c.droppedRow(w, about.Access.Dropped)
 		switch {
 		case slices.Contains(about.Access.By, "secret") || about.Access.SecretOptional:
 			termui.Row(w, "invite", "tapestry invite"+stateFlag(cmd))
@@ -272,21 +268,7 @@ func stateFlag(cmd *cobra.Command) string {
 	if !f.Changed {
 		return ""
 	}
-	return " --state " + shellWord(f.Value.String())
-}
-
-// shellWord quotes a path for the user's shell, if necessary.
-func shellWord(path string) string {
-	plain, quoted := "/._-", "'"+strings.ReplaceAll(path, "'", `'\''`)+"'"
-	if runtime.GOOS == "windows" { // The quotes are those of PowerShell.
-		plain, quoted = `/._-\:`, "'"+strings.ReplaceAll(path, "'", "''")+"'"
-	}
-	if strings.ContainsFunc(path, func(r rune) bool {
-		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune(plain, r)
-	}) {
-		return quoted
-	}
-	return path
+	return " --state " + localpath.ShellWord(f.Value.String())
 }
 
 // localCommand matches advice to run a command with the daemon that gave it. Its group matches if

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"context"
-	"io"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -35,18 +33,6 @@ func TestSystemdStatusIsOneLine(t *testing.T) {
 	if got := statusText("a\nREADY=1"); got != "STATUS=a; READY=1" {
 		t.Errorf("%q", got)
 	}
-}
-
-func TestWidenedStartWaitsForInterrupt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		for after, want := range map[time.Duration]error{0: errAbandoned, 10*time.Second - 1: errAbandoned, 10*time.Second + 1: nil} {
-			ctx, cancel := context.WithTimeout(t.Context(), after)
-			if err := awaitInterrupt(ctx, io.Discard); err != want {
-				t.Errorf("Ctrl-C after %v: got %v, want %v", after, err, want)
-			}
-			cancel()
-		}
-	})
 }
 
 func TestAdviceRepeatsStateFlag(t *testing.T) {

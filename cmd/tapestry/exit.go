@@ -98,7 +98,7 @@ func (c *cli) hint(err error) string {
 		if c.commandPath == "tapestry stop" {
 			return "select a running daemon with --state"
 		}
-		return "start a daemon with: tapestry daemon; the first time, add --private or --join TOKEN; or select a running one with --state"
+		return "start a daemon with: tapestry daemon; to join an overlay, add --join TOKEN; or select a running one with --state"
 	case control.NotJoined:
 		return "the daemon has not joined an overlay yet; see: tapestry status"
 	case control.Unknown:

@@ -11,6 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
 // reloadTimeout is long enough to read a few files.
@@ -28,7 +29,10 @@ restores the key and other small files if they have been deleted from the state 
 
 If a start would reject the configuration, the command fails and the daemon keeps the old one.
 It still disconnects the nodes that the allow, revoked or secret file no longer admits, and
-the callers and replicas that the valid service entries exclude.`,
+the callers and replicas that the valid service entries exclude.
+
+A start or reload fails if it lacks a restriction of the last run. --confirm-access drops that
+restriction, and also works while the daemon is stopped.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if q.ConfirmAccess && len(args) == 1 {
 				q.Restriction, args = args[0], nil
@@ -37,6 +41,9 @@ the callers and replicas that the valid service entries exclude.`,
 		},
 		RunE: c.withClient(reloadTimeout, func(cmd *cobra.Command, client *control.Client, _ []string) error {
 			a, err := client.Reload(cmd.Context(), q)
+			if q.ConfirmAccess && control.CodeOf(err) == control.NoDaemon {
+				return c.dropRestriction(cmd, q.Restriction, err)
+			}
 			if err != nil && c.configErr != nil {
 				return cmdline.Usage(err)
 			}
@@ -44,7 +51,7 @@ the callers and replicas that the valid service entries exclude.`,
 				return err
 			}
 			if q.Restriction != "" && len(a.Confirmed) == 0 {
-				err = fmt.Errorf("nothing to confirm: no restriction %q is missing; tapestry status names those that are", q.Restriction)
+				err = fmt.Errorf("nothing to confirm: the last run had no restriction %q", q.Restriction)
 			}
 			return cmp.Or(c.Print(a, func(w io.Writer) {
 				termui.Row(w, "read again")
@@ -53,10 +60,26 @@ the callers and replicas that the valid service entries exclude.`,
 				termui.OptionalRow(w, "retrying", termui.Lines(a.Retrying))
 				termui.OptionalRow(w, "restart for", termui.Lines(a.Restart))
 				termui.OptionalRow(w, "removal confirmed", termui.Lines(a.Confirmed))
-				c.droppedRow(w, a.Dropped)
 			}), err)
 		}),
 	}
-	cmd.Flags().BoolVar(&q.ConfirmAccess, "confirm-access", false, "confirm that the daemon is meant to run without the named restriction, or without all its former ones, which ends the warning")
+	cmd.Flags().BoolVar(&q.ConfirmAccess, "confirm-access", false, "drop the named restriction of the last run; without a name, a running daemon drops all that its settings lack")
 	return cmd
+}
+
+// dropRestriction confirms the removal of a restriction while the daemon is stopped. It returns
+// noDaemon if none has run in the state directory.
+func (c *cli) dropRestriction(cmd *cobra.Command, name string, noDaemon error) error {
+	cfg, err := c.loadConfig(cmd)
+	if err != nil {
+		return err
+	}
+	if !state.IsDir(cfg.State) {
+		return noDaemon
+	}
+	if err := state.DropRestriction(cfg.State, name); err != nil {
+		return err
+	}
+	reply := control.ReloadReply{Restart: []string{}, Confirmed: []string{name}}
+	return c.Print(reply, func(w io.Writer) { termui.Row(w, "removal confirmed", name) })
 }

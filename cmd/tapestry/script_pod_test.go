@@ -22,14 +22,13 @@ func startPod(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	number := strings.TrimPrefix(args[0], "tapestry-")
 	network := fmt.Sprintf("127.%d.%d.", 1+os.Getpid()/250%250, 1+os.Getpid()%250)
-	token := ts.MkAbs("token")
 	settings, err := podSettings(ts.MkAbs("."))
 	ts.Check(err)
 	for name, value := range settings {
 		if strings.HasPrefix(value, ":") {
 			value = network + "1" + number + value
 		}
-		ts.Setenv(name, strings.NewReplacer("tapestry-nodes", network+"10", "/etc/tapestry/token", token).Replace(value))
+		ts.Setenv(name, strings.NewReplacer("tapestry-nodes", network+"10", "/etc/tapestry", ts.MkAbs(".")).Replace(value))
 		defer ts.Setenv(name, "")
 	}
 	startDaemon(ts, false, args)

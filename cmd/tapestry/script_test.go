@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 // commands, they can use:
 //
 //	daemon NAME [ARG…]          start a daemon with its state in $WORK/NAME and wait until it is
-//	                            ready; sets $NAME_addr, $NAME_id, $NAME_peer, $NAME_http,
+//	                            ready; sets $NAME_addr, $NAME_id, $NAME_peer, $NAME_pid, $NAME_http,
 //	                            $NAME_health, $NAME_admin and $NAME_mirror; $DISK_BLOCKS, if set,
 //	                            limits its file sizes to simulate a full disk (ulimit -f)
 //	identity NAME DIGIT         create the key for a later daemon, whose ID then starts with DIGIT
@@ -95,6 +95,7 @@ func TestScripts(t *testing.T) {
 			e.Values[testKey{}] = e.T()
 			e.Defer(fleet.end)
 			e.Setenv("TAPESTRY_MIRROR_MIN_FREE", "0") // or caching would depend on the machine's disk
+			e.Setenv("TAPESTRY_PRIVATE", "false")     // Scripts about the default unset it.
 			e.Setenv("XDG_DATA_HOME", filepath.Join(e.WorkDir, "data"))
 			return nil
 		},
@@ -221,6 +222,7 @@ func startDaemon(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	member(ts, name).socket = ts.MkAbs(ready.Socket)
 	ts.Setenv(name+"_addr", ready.Addrs[0])
+	ts.Setenv(name+"_pid", strconv.Itoa(cmd.Process.Pid))
 	ts.Setenv(name+"_id", ready.ID)
 	ts.Setenv(name+"_peer", ready.Peer)
 	ts.Setenv(name+"_http", ready.HTTP)

@@ -10,7 +10,7 @@
 //
 // Blocks are kept in memory. IPFS nodes and Helia can also fetch them over bitswap, after looking
 // up the hosts' addresses through the HTTP service of a tapestry daemon (tapestry daemon --network
-// contentstore --seed ADDRESS --http 127.0.0.1:8190).
+// contentstore --private=false --seed ADDRESS --http 127.0.0.1:8190).
 package main
 
 import (
@@ -29,6 +29,7 @@ import (
 	dsync "github.com/ipfs/go-datastore/sync"
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
+
 	"github.com/tapestry-dolr/tapestry"
 )
 

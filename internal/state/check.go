@@ -26,9 +26,9 @@ func Check(dir string) (self peer.ID, err error) {
 	return peer.IDFromPrivateKey(key)
 }
 
-// Files returns the paths of the files in dir that Check and an Overlay read.
+// Files returns the paths of the files in dir that Check, ReadLastRun and an Overlay read.
 func Files(dir string) (all []string) {
-	for _, name := range []string{keyFile, formatsFile, secretFile, OverlayFile} {
+	for _, name := range []string{keyFile, formatsFile, secretFile, OverlayFile, restrictionsFile} {
 		all = append(all, filepath.Join(dir, name))
 	}
 	return all

@@ -32,21 +32,13 @@ func formatsOf(dir string, written []byte, planned ...string) formats.Parts {
 		return err == nil || slices.Contains(planned, name)
 	}
 	parts := maps.Clone(stateFormats)
-	if exists(secretFile) || exists(OverlayFile) || listsSecret(written) {
+	if exists(secretFile) || exists(OverlayFile) || bytes.Contains(written, []byte(`"the secret"`)) {
 		parts["the key"], parts["the secret"] = 2, 1
 	}
 	if exists(rosterFile) || bytes.Contains(written, []byte(`"the roster"`)) {
 		parts["the key"], parts["the roster"] = 3, 1
 	}
 	return parts
-}
-
-func listsSecret(stamp []byte) bool { return bytes.Contains(stamp, []byte(`"the secret"`)) }
-
-// HasHadSecret reports whether a node in dir has ever had a secret, even one that is deleted now.
-func HasHadSecret(dir string) bool {
-	written, _ := os.ReadFile(filepath.Join(dir, formatsFile)) // Check reports an error.
-	return listsSecret(written)
 }
 
 // checkFormats rejects a state directory written in a newer format. It returns the new contents of

@@ -37,8 +37,8 @@ type OverlayInfo struct {
 	Token string `json:"token,omitempty"`
 	// Unconfirmed means that no join with the token has succeeded yet.
 	Unconfirmed bool `json:"unconfirmed,omitempty"`
-	// InUse has the digests of the secrets that were last in effect, if there is a Token. It keeps
-	// that token from replacing a lost file with a retired secret.
+	// InUse has the digests of the secrets that were last in effect, if there is a Token or they are
+	// External. It identifies the overlay, and keeps that token from bringing back a retired secret.
 	InUse []string `json:"in_use,omitempty"`
 	// External means that the secret last came from --secret-file. The one in the state directory, if
 	// any, may have been retired since.
@@ -111,7 +111,7 @@ func (o *Overlay) useInfo(t token.Token) {
 
 // NoteSecrets updates InUse, and reports whether that has changed and must be saved.
 func (o *Overlay) NoteSecrets() (changed bool) {
-	if o.Token == "" || o.Unconfirmed || o.External {
+	if (o.Token == "" && !o.External) || o.Unconfirmed {
 		return false
 	}
 	before := o.InUse
@@ -135,6 +135,25 @@ func digestOf(secret string) string {
 // hasUsed reports whether t is the token with which the node has last joined.
 func (o *Overlay) hasUsed(t *token.Token) bool {
 	return t != nil && t.Fingerprint() == o.Token && !o.Unconfirmed
+}
+
+// Recognizes reports whether t may be a token of the saved overlay: it has one of its secrets, or
+// its signer, which outlasts a rotation. That is also true if nothing is left to compare it with.
+func (o *Overlay) Recognizes(t token.Token) bool {
+	var saved []string
+	if !o.SecretDamaged {
+		saved, _ = ReadSecrets(o.Path) // The file may be missing.
+	}
+	isKnown := func(secret string) bool {
+		return slices.Contains(saved, secret) || slices.Contains(o.InUse, digestOf(secret))
+	}
+	if o.hasUsed(&t) || slices.ContainsFunc(t.Secrets, isKnown) {
+		return true
+	}
+	if !t.Signer.IsZero() && !o.Signer.IsZero() {
+		return t.Signer == o.Signer
+	}
+	return saved == nil && o.InUse == nil && !o.External
 }
 
 // NetworkFor returns the overlay's name, which the setting must not contradict unless it has its

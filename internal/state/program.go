@@ -43,6 +43,7 @@ type Request struct {
 	Token                   string
 	Create                  bool
 	HasSeeds                bool
+	NeedsNoSecret           bool                  // the program admits peers by other means, or all
 	Secret                  *records.SecretConfig // nil unless an option sets a secret
 	Network, DefaultNetwork string
 }
@@ -202,6 +203,10 @@ func (p *Program) selectOverlay(r Request) error {
 	if !p.Member && !r.Create && !r.HasSeeds {
 		return fmt.Errorf("%w: no token, seeds or saved overlay: set Config.Token to an invitation, "+
 			"or Config.Create to start a new private overlay", bootstrap.ErrNoSeeds)
+	}
+	if o.Secrets == nil && r.Secret == nil && !r.NeedsNoSecret {
+		return fmt.Errorf("%w: Config.Token is empty, so anyone could join the overlay: set it to an invitation, "+
+			"or set Config.AllowOpen if the overlay is meant to be open", overlay.ErrOption)
 	}
 	return nil
 }

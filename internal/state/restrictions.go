@@ -1,31 +1,98 @@
 package state
 
 import (
+	"encoding/json"
+	"fmt"
+	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 )
 
-// restrictionsFile holds Restrictions. It has no format version, so that older releases ignore it.
-const restrictionsFile = "restrictions.json"
+// restrictionsFile holds a LastRun. It maps the name of each restriction to its values, and
+// servingKey to the field Serving.
+const (
+	restrictionsFile = "restrictions.json"
+	servingKey       = "serving"
+)
 
-// Restrictions holds the values of the settings that restrict access to a daemon, by key.
-type Restrictions map[string][]string
-
-// RestrictionsPath returns the path of the record in dir.
-func RestrictionsPath(dir string) string { return filepath.Join(dir, restrictionsFile) }
-
-// ReadRestrictions returns the restrictions that are recorded in dir, if any.
-func ReadRestrictions(dir string) (r Restrictions, err error) {
-	_, err = readJSON(RestrictionsPath(dir), &r)
-	return r, err
+// A Restriction identifies a setting that restricts access to a daemon.
+type Restriction struct {
+	Setting         string
+	Service, Option string // set if it is an option of one service
 }
 
-// SaveRestrictions replaces the record in dir, and keeps a copy of a damaged one.
-func SaveRestrictions(dir string, r Restrictions) error {
-	path := RestrictionsPath(dir)
-	if _, err := ReadRestrictions(dir); isDamage(err) {
-		if err := keepDamaged(path); err != nil {
-			return err
+// String returns the restriction's name, such as "allow_file" or "expose db allow".
+func (r Restriction) String() string {
+	return strings.TrimSpace(r.Setting + " " + r.Service + " " + r.Option)
+}
+
+// LastRun is what a daemon remembers of its settings.
+type LastRun struct {
+	Restrictions map[Restriction][]string // with their values, for messages
+	Serving      []string                 // the settings for other programs that were in no config file
+}
+
+// ReadLastRun returns the record in dir, which is empty if there is none.
+func ReadLastRun(dir string) (LastRun, error) {
+	var file map[string][]string
+	_, err := readJSON(filepath.Join(dir, restrictionsFile), &file)
+	if isDamage(err) {
+		err = fmt.Errorf("%w; the file is damaged: check that the settings have all restrictions of the last run, and delete it", err)
+	}
+	// Releases up to 0.10.0 ran without restrictions, and listed those. Release 0.8.0, which alone
+	// wrote "empty settings", left an outdated list in place.
+	lacking := file["not in effect"]
+	if file["empty settings"] != nil {
+		lacking = nil
+	}
+	run := LastRun{Restrictions: map[Restriction][]string{}, Serving: file[servingKey]}
+	for name, values := range file { // unordered: the keys are independent
+		switch words := strings.Fields(name); {
+		case name == servingKey || len(values) == 0 || slices.Contains(lacking, name):
+		case len(words) == 1:
+			run.Restrictions[Restriction{Setting: name}] = values
+		case len(words) == 3 && (words[0] == "expose" || words[0] == "connect"):
+			run.Restrictions[Restriction{words[0], words[1], words[2]}] = values
 		}
 	}
-	return writeJSON(path, r)
+	return run, err
+}
+
+// Save replaces the record in dir.
+func (run LastRun) Save(dir string) error {
+	return writeFile(filepath.Join(dir, restrictionsFile), run.encode())
+}
+
+func (run LastRun) encode() []byte {
+	file := map[string][]string{servingKey: append([]string{}, run.Serving...)}
+	for r, values := range run.Restrictions { // unordered: JSON sorts the keys
+		file[r.String()] = values
+	}
+	b, _ := json.MarshalIndent(file, "", "  ") // It holds only strings.
+	return append(b, '\n')
+}
+
+// DropRestriction lets the stopped daemon of a state directory start without a restriction.
+func DropRestriction(dir, name string) error {
+	unlock, err := lockDir(dir)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	run, err := ReadLastRun(dir)
+	if err != nil {
+		return err
+	}
+	var names []string
+	for r := range run.Restrictions { // unordered: sorted below
+		if r.String() == name {
+			delete(run.Restrictions, r)
+			// Unlike Save, this keeps the file's owner, for root may run it on behalf of a service.
+			return withAdvice(dir, os.WriteFile(filepath.Join(dir, restrictionsFile), run.encode(), 0o600))
+		}
+		names = append(names, r.String())
+	}
+	slices.Sort(names)
+	return fmt.Errorf("nothing to confirm: name one of the restrictions of the last run in %s, which are %q", dir, names)
 }

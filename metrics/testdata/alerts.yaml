@@ -84,21 +84,11 @@ tests:
             exp_annotations:
               summary: b has lost all its neighbors
               description: The node knows other nodes but cannot reach any. Check the network and the firewall.
-  - name: a restriction is dropped, a setting is empty, and a port is public on purpose
+  - name: a port is public on purpose
     interval: 1m
     input_series:
-      - {series: 'tapestry_conditions{instance="a", kind="access_widened", severity="warning"}', values: 1x5}
-      - {series: 'tapestry_conditions{instance="b", kind="access_setting_empty", severity="warning"}', values: 1x5}
-      - {series: 'tapestry_conditions{instance="c", kind="access", severity="warning"}', values: 1x5}
+      - {series: 'tapestry_conditions{job="t", instance="c", kind="access", severity="warning"}', values: 1x20}
     alert_rule_test:
-      - alertname: TapestryAccessWidened
-        eval_time: 3m
-        exp_alerts:
-          - exp_labels: {instance: a, kind: access_widened, severity: warning}
-            exp_annotations:
-              summary: a runs without an access restriction (access_widened)
-              description: A restriction has been removed, or its setting is empty. tapestry status names it, and gives the fix.
-          - exp_labels: {instance: b, kind: access_setting_empty, severity: warning}
-            exp_annotations:
-              summary: b runs without an access restriction (access_setting_empty)
-              description: A restriction has been removed, or its setting is empty. tapestry status names it, and gives the fix.
+      - alertname: TapestryWarning
+        eval_time: 20m
+        exp_alerts: []

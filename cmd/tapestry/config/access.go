@@ -10,6 +10,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
+// NeedsNoSecret reports whether the settings admit nodes by other means than a secret, or set
+// private to false.
+func (c Config) NeedsNoSecret() bool {
+	return c.AllowFile != "" || len(c.Operator) > 0 || c.SwarmKeyFile != "" || (c.IsSet("private") && !c.Private)
+}
+
 // validateSecret checks the settings for an overlay with a shared secret.
 func (c Config) validateSecret() error {
 	switch joins := c.Join != "" || c.JoinFile != ""; {

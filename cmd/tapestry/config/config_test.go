@@ -238,7 +238,7 @@ func TestDefaultsCoverEverySetting(t *testing.T) {
 	v := reflect.ValueOf(c)
 	mayBeEmpty := []string{
 		"Mirror", "MirrorOrigin", "MirrorShare", "Operator", "CertificateFile", "RevokedFile", "IPFS", "IPFSAuthFile", "Socket", "JoinTimeout", "Health", "Seed", "SeedFile", "Zone", "HTTP", "HTTPTokenFile", "HTTPGuests", "Admin", "AllowFile", "SwarmKeyFile", "FormerNetwork",
-		"EmptyRestrictions", "EmptyFileVariable", "fileKeys", "UnknownVariables", "Private", "Join", "JoinFile", "SecretFile", "SecretOptional", "MaxUploadRate", "MaxDownloadRate",
+		"fileKeys", "UnknownVariables", "Private", "Join", "JoinFile", "SecretFile", "SecretOptional", "MaxUploadRate", "MaxDownloadRate",
 		"MaxPointerMemory", "MaxPointers", "MaxServerPointers", "MaxPointerBytes", "MaxPublished",
 		"MirrorOutageTrust", "MirrorOffline", "MirrorCredentials", "MirrorRegistries", "Proxy", "Stores", "setKeys",
 	}
@@ -255,14 +255,6 @@ func TestShortFormsInFile(t *testing.T) {
 	if err != nil || len(c.Listen) != 4 || c.Listen[1] != "/ip4/0.0.0.0/tcp/4161" || !slices.Equal(c.Seed, []string{"[::1]:4162", "node1"}) ||
 		c.MirrorMaxBytes != 2<<30 || !c.Private {
 		t.Errorf("%+v, %v", c, err)
-	}
-}
-
-func TestEmptyRestrictionsAreReported(t *testing.T) {
-	src := sources(t, "allow_file:\noperator: []\nsecret_file: ''\nzone:\n")
-	src.Environ = append(src.Environ, "TAPESTRY_JOIN=", "TAPESTRY_ZONE=")
-	if c, err := config.Load(src); err != nil || len(c.EmptyRestrictions) != 4 || c.EmptyRestrictions[3] != "TAPESTRY_JOIN" {
-		t.Errorf("%q, %v", c.EmptyRestrictions, err)
 	}
 }
 

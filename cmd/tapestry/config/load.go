@@ -97,8 +97,6 @@ func (src Sources) load(file string, named bool) (Config, error) {
 	if c.Listen, err = c.expandListen(c.Listen); err != nil {
 		return c, err
 	}
-	c.EmptyRestrictions = slices.Concat(inFile.empty, src.emptyVariables(), src.emptyFlags())
-	c.EmptyFileVariable = !named && src.isBlankVariable(variableName(fileKey))
 	c.normalize()
 	if inFile.formerNetwork != c.Network {
 		c.FormerNetwork = inFile.formerNetwork
@@ -252,8 +250,7 @@ func (src Sources) variable(key string) string {
 type fileSettings struct {
 	values        map[string]any
 	mappings      serviceMappings
-	formerNetwork string   // see Config.FormerNetwork
-	empty         []string // the restrictions without a value
+	formerNetwork string // see Config.FormerNetwork
 }
 
 // fromFile reads the config file.
@@ -277,10 +274,8 @@ func fromFile(path string, named bool) (fileSettings, error) {
 }
 
 func (s *fileSettings) add(path string, e Entry) (err error) {
-	if blank := isBlank(strings.Join(e.Values, "")); blank && e.Key == "proxy_names" {
+	if e.Key == "proxy_names" && input.Clean(strings.ReplaceAll(strings.Join(e.Values, ""), ",", "")) == "" {
 		e.Values = []string{forward.EmptyList}
-	} else if blank && table.Get(e.Key).Is(setting.Restricts) {
-		s.empty = append(s.empty, fmt.Sprintf("%s in %s:%d", e.Key, path, e.Line))
 	}
 	switch {
 	case e.Key == storesKey:
@@ -302,37 +297,6 @@ func (s *fileSettings) add(path string, e Entry) (err error) {
 		s.values[e.Key] = e.Values[0]
 	}
 	return err
-}
-
-func isBlank(value string) bool { return input.Clean(strings.ReplaceAll(value, ",", "")) == "" }
-
-// emptyFlags names the flags of restrictions that are set, but empty.
-func (src Sources) emptyFlags() (empty []string) {
-	for _, key := range table.With(setting.Restricts) {
-		value, isSet := src.Flags[key]
-		if list, isList := value.([]string); isList {
-			value = strings.Join(list, "")
-		}
-		if isSet && isBlank(fmt.Sprint(value)) {
-			empty = append(empty, "--"+setting.Flag(key))
-		}
-	}
-	return empty
-}
-
-// emptyVariables names the environment variables of restrictions that are set, but empty.
-func (src Sources) emptyVariables() (empty []string) {
-	for _, key := range table.With(setting.Restricts) {
-		if name := variableName(key); src.isBlankVariable(name) {
-			empty = append(empty, name)
-		}
-	}
-	return empty
-}
-
-func (src Sources) isBlankVariable(name string) bool {
-	isSet := slices.ContainsFunc(src.Environ, func(e string) bool { return strings.HasPrefix(e, name+"=") })
-	return isSet && isBlank(lookup(src.Environ, name))
 }
 
 // fromEnvironment reads the TAPESTRY_* variables. It strips quotes from the values, because

@@ -24,11 +24,6 @@ type Config struct {
 	// FormerNetwork is the value that earlier versions, which parsed YAML numbers and booleans, read
 	// for Network from the same config file. It is empty if the value is the same.
 	FormerNetwork string `koanf:"-"`
-	// EmptyRestrictions names the settings that would restrict access, but that a source sets to an
-	// empty value, such as "TAPESTRY_ALLOW_FILE".
-	EmptyRestrictions []string `koanf:"-"`
-	// EmptyFileVariable means that TAPESTRY_CONFIG is set, but empty, so that File is the default.
-	EmptyFileVariable bool `koanf:"-"`
 	// UnknownVariables names the ignored TAPESTRY_* variables, which resemble no setting.
 	UnknownVariables []string `koanf:"-"`
 	// Load expands the short forms.
@@ -36,16 +31,16 @@ type Config struct {
 	Announce        []string `koanf:"announce" group:"Network" help:"address to advertise to other nodes, as HOST:PORT or a multiaddr, for example behind port forwarding; repeatable (default: the host's addresses)"`
 	Seed            []string `koanf:"seed" group:"Overlay" is:"reloads" help:"bootstrap peer: HOST, HOST:PORT, a multiaddr, a /dnsaddr, or the http://HOST:PORT of a daemon that runs with --http; repeatable"`
 	SeedFile        string   `koanf:"seed_file" group:"Overlay" is:"path input reloads" help:"file with one bootstrap peer per line; reread whenever the daemon has to rejoin"`
-	Private         bool     `koanf:"private" group:"Overlay" is:"access restricts admits" words:"private" help:"create a private overlay with a new secret; add other nodes with tapestry invite"`
-	Join            string   `koanf:"join" group:"Overlay" is:"access restricts admits" words:"join token invite invitation" help:"token from tapestry invite; TAPESTRY_JOIN and --join-file keep it out of process lists"`
-	JoinFile        string   `koanf:"join_file" group:"Overlay" is:"path input access restricts admits" help:"file with a token from tapestry invite"`
-	SecretFile      string   `koanf:"secret_file" group:"Access" is:"path input access restricts admits" words:"secret password key" help:"file with the secret of a private overlay, or two secrets during a rotation (default: the secret in the state directory, if any)"`
+	Private         bool     `koanf:"private" group:"Overlay" is:"access" words:"private" help:"false lets anyone join, unless there is a secret or another restriction; true creates a secret even beside one (default: create a private overlay if there are no seeds, former neighbors or restrictions)"`
+	Join            string   `koanf:"join" group:"Overlay" is:"access" words:"join token invite invitation" help:"token from tapestry invite"`
+	JoinFile        string   `koanf:"join_file" group:"Overlay" is:"path input access" help:"file with a token from tapestry invite"`
+	SecretFile      string   `koanf:"secret_file" group:"Access" is:"path input access" words:"secret password key" help:"file with the secret of a private overlay, or two secrets during a rotation (default: the secret in the state directory, if any)"`
 	SecretOptional  bool     `koanf:"secret_optional" group:"Access" is:"access" help:"prove the secret, but accept all nodes; the first step in making a running overlay private"`
-	AllowFile       string   `koanf:"allow_file" group:"Access" is:"path input access restricts admits" words:"allow allowed allowlist whitelist" without:"unlisted nodes are admitted" help:"file with the peer IDs or node IDs of all nodes of a private overlay, one per line (default: any node may join)"`
-	Operator        []string `koanf:"operator" group:"Access" is:"access restricts admits" words:"operator" without:"nodes need no certificate" help:"ID of a trusted operator; the daemon accepts only nodes with a certificate from one (see tapestry admit); repeatable (default: no certificates required)"`
+	AllowFile       string   `koanf:"allow_file" group:"Access" is:"path input access" words:"allow allowed allowlist whitelist" help:"file with the peer IDs or node IDs of all nodes of a private overlay, one per line (default: no list)"`
+	Operator        []string `koanf:"operator" group:"Access" is:"access" words:"operator" help:"ID of a trusted operator; the daemon accepts only nodes with a certificate from one (see tapestry admit); repeatable (default: no certificates required)"`
 	CertificateFile string   `koanf:"certificate_file" group:"Access" is:"path input" words:"cert certificate" help:"file with this node's certificate, required by daemons that run with --operator"`
-	RevokedFile     string   `koanf:"revoked_file" group:"Access" is:"path input access restricts" words:"revoked" without:"revoked nodes are admitted again" help:"file of revoked certificates, one serial number, peer ID or node ID per line"`
-	SwarmKeyFile    string   `koanf:"swarm_key_file" group:"Access" is:"path input access restricts admits" words:"swarm psk" without:"nodes need no swarm key" help:"file with the pre-shared key of a private network, in IPFS format; TCP only"`
+	RevokedFile     string   `koanf:"revoked_file" group:"Access" is:"path input access" words:"revoked" help:"file of revoked certificates, one serial number, peer ID or node ID per line"`
+	SwarmKeyFile    string   `koanf:"swarm_key_file" group:"Access" is:"path input access" words:"swarm psk" help:"file with the pre-shared key of a private network, in IPFS format; TCP only"`
 	// Load converts member to server.
 	Mode string `koanf:"mode" group:"Network" default:"auto" help:"member (routes for other nodes; also called server), client (for unreachable or short-lived daemons) or auto (client while unreachable) (default: auto)"`
 	// Negative values select the default.
@@ -74,7 +69,7 @@ type Config struct {
 	MirrorMaxBytes byteCount              `koanf:"mirror_max_bytes" group:"Mirror" default:"20GiB" is:"size" help:"maximum size of the mirror's cache (default: 20GiB)"`
 	// See MirrorFloor.
 	MirrorMinFree       string        `koanf:"mirror_min_free" group:"Mirror" default:"auto" help:"disk space that the mirror leaves free, such as 15% or 5GiB; auto is the smaller of 20% and 10GiB (default: auto)"`
-	MirrorOrigin        []string      `koanf:"mirror_origin" group:"Mirror" is:"access restricts" words:"origin origins" without:"the mirror contacts any origin" within:"mirror" help:"server that the mirror may contact, such as docker.io or *.debian.org; repeatable (default: all registries and the hub)"`
+	MirrorOrigin        []string      `koanf:"mirror_origin" group:"Mirror" is:"access" words:"origin origins" help:"server that the mirror may contact, such as docker.io or *.debian.org; repeatable (default: all registries and the hub)"`
 	MirrorShare         []string      `koanf:"mirror_share" group:"Mirror" is:"beside access" help:"additional directory of files named by their SHA-256 for the mirror to serve, such as containerd's blobs/sha256; repeatable"`
 	MirrorHub           string        `koanf:"mirror_hub" group:"Mirror" default:"https://huggingface.co" help:"URL of the model hub (default: https://huggingface.co)"`
 	MirrorHosts         []string      `koanf:"mirror_hosts" group:"Mirror" is:"access" help:"additional host name by which clients reach the mirror; repeatable (default: only IP addresses and local names)"`
@@ -89,7 +84,7 @@ type Config struct {
 	Connect          []string                   `koanf:"connect" group:"Service" is:"reloads serves" help:"\"NAME=[HOST:]PORT [KEY=VALUE]...\": a local port for a service; the keys are the flags of tapestry connect; repeatable"`
 	Proxy            string                     `koanf:"proxy" group:"Service" is:"reloads serves" help:"port on loopback, or host:port, for a SOCKS5 and HTTP proxy that reaches services by name, and nothing else"`
 	// An empty list in the config file becomes the single element forward.EmptyList.
-	ProxyNames            []string      `koanf:"proxy_names" group:"Service" is:"reloads restricts" without:"the proxy reaches all services" within:"proxy" help:"\"NAME [KEY=VALUE]...\": a service that the proxy may reach, with options as for connect; repeatable (default: all)"`
+	ProxyNames            []string      `koanf:"proxy_names" group:"Service" is:"reloads" help:"\"NAME [KEY=VALUE]...\": a service that the proxy may reach, with options as for connect; repeatable (default: all)"`
 	HTTPRate              float64       `koanf:"http_rate" group:"HTTP and IPFS" default:"100" help:"maximum requests per second per HTTP client; 0 means unlimited (default: 100, and unlimited on loopback)"`
 	HTTPOrigin            []string      `koanf:"http_origin" group:"HTTP and IPFS" help:"APP=URL: redirect requests for the paths of an application to this base URL if no store has them; repeatable"`
 	HTTPHosts             []string      `koanf:"http_hosts" group:"HTTP and IPFS" is:"access" help:"in a private overlay, host name of a web page that may use the HTTP API, or public name by which browsers or a local proxy reach --http or --health; repeatable (default: only local pages and names)"`

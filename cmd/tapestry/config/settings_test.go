@@ -15,7 +15,7 @@ import (
 // The compiler does not check tags.
 func TestRowsAreWellFormed(t *testing.T) {
 	traits := []setting.Trait{
-		setting.Size, setting.Path, setting.Beside, setting.Input, setting.Reloads, setting.Access, setting.Restricts, setting.Admits, setting.Serves,
+		setting.Size, setting.Path, setting.Beside, setting.Input, setting.Reloads, setting.Access, setting.Serves,
 	}
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[Config]()) {
 		for word := range strings.FieldsSeq(f.Tag.Get("is")) {
@@ -25,13 +25,8 @@ func TestRowsAreWellFormed(t *testing.T) {
 		}
 	}
 	for _, s := range table {
-		switch {
-		case strings.HasSuffix(s.Key, "_file") && !(s.Is(setting.Path) && s.Is(setting.Input)):
+		if strings.HasSuffix(s.Key, "_file") && !(s.Is(setting.Path) && s.Is(setting.Input)) {
 			t.Errorf("%s is no input file", s.Key)
-		case (s.Is(setting.Admits) || s.Without != "") && !s.Is(setting.Restricts):
-			t.Errorf("%s does not restrict", s.Key)
-		case s.Within != "" && table.Get(s.Within).Key == "":
-			t.Errorf("%s is within an unknown setting", s.Key)
 		}
 	}
 }

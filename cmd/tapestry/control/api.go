@@ -277,8 +277,6 @@ type Access struct {
 	Secrets        int  `json:"secrets,omitempty"` // number of valid secrets: two during a rotation
 	// Warnings lists the settings that restrict less than they seem to.
 	Warnings []string `json:"warnings,omitempty"`
-	// Dropped lists the settings that used to restrict access, and whose removal is not confirmed.
-	Dropped []string `json:"dropped,omitempty"`
 	// Summary is the result of Summarize. Daemons up to 0.4.0 omit it.
 	Summary string `json:"summary,omitempty"`
 }

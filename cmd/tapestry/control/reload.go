@@ -4,7 +4,7 @@ import "context"
 
 // ReloadRequest asks the daemon to reload its configuration.
 type ReloadRequest struct {
-	// ConfirmAccess confirms that the restrictions in Access.Dropped were removed on purpose.
+	// ConfirmAccess drops the restrictions of the last run that the settings lack.
 	ConfirmAccess bool `json:"confirm_access,omitempty"`
 	// Restriction, if set, limits that to one of them.
 	Restriction string `json:"restriction,omitempty"`
@@ -22,8 +22,6 @@ type ReloadReply struct {
 	Retrying []string `json:"retrying,omitempty"`
 	// Confirmed lists the restrictions whose removal the request has confirmed.
 	Confirmed []string `json:"confirmed,omitempty"`
-	// Dropped is Access.Dropped after the reload.
-	Dropped []string `json:"dropped,omitempty"`
 }
 
 // Reload makes the daemon reload its configuration. If the new one is invalid, the daemon returns

@@ -1,13 +1,9 @@
 package daemon
 
 import (
-	"cmp"
 	"fmt"
 	"net"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
@@ -20,7 +16,7 @@ import (
 
 // accessOf determines who may join, and warns of settings that do not restrict access as their
 // author probably expects.
-func accessOf(cfg config.Config, hasSecret bool, stray []string) control.Access {
+func accessOf(cfg config.Config, hasSecret bool) control.Access {
 	access := control.Access{By: []string{}, SecretOptional: hasSecret && cfg.SecretOptional}
 	for _, r := range []struct {
 		name string
@@ -37,67 +33,40 @@ func accessOf(cfg config.Config, hasSecret bool, stray []string) control.Access 
 		a, err := multiaddr.NewMultiaddr(text)
 		return err == nil && !manet.IsIPLoopback(a)
 	})
-	access.Warnings = append(accessWarnings(cfg, access, stray), mirrorWarnings(cfg, access)...)
+	access.Warnings = append(accessWarnings(cfg, access), mirrorWarnings(cfg, access)...)
 	return access
 }
 
-// accessConditions converts the warnings of access. Those of empty settings that let others in have
-// a kind of their own, for which there is an alert.
-func accessConditions(cfg config.Config, access control.Access) (all []health.Condition) {
-	opening := emptyAndOpen(cfg, slices.Contains(access.By, "secret") || access.SecretOptional)
-	for _, source := range cfg.EmptyRestrictions {
-		omitted := func(r restriction) bool { return r.key == keyOfSource(source) && r.applies && len(r.values) == 0 }
-		hasEffect := keyOfSource(source) == "mirror_origin" || (keyOfSource(source) == "revoked_file" && len(cfg.Operator) > 0)
-		if hasEffect && slices.ContainsFunc(restrictionsOf(cfg), omitted) {
-			opening = append(opening, source)
-		}
-	}
+// accessConditions converts the warnings of access.
+func accessConditions(access control.Access) (all []health.Condition) {
 	for _, w := range access.Warnings {
-		kind := "access"
-		if slices.ContainsFunc(opening, func(source string) bool { return strings.HasPrefix(w, source+" is empty") }) {
-			kind = "access_setting_empty"
-		}
 		all = append(all, health.Condition{
-			Kind: kind, Subject: w, Severity: health.Warning, Text: w, Fix: "unless this is intended, change the setting and restart",
+			Kind: "access", Subject: w, Severity: health.Warning, Text: w, Fix: "unless this is intended, change the setting and restart",
 		})
 	}
 	return all
 }
 
-// strayFiles are files that the daemon does not read, although their names suggest it.
-var strayFiles = []string{"swarm.key", "secret.txt", "allow", "allow.txt"}
-
-func findStrayFiles(cfg config.Config) (paths []string) {
-	for _, name := range strayFiles {
-		path := filepath.Join(cfg.State, name)
-		if _, err := os.Stat(path); err == nil {
-			paths = append(paths, path)
+func accessWarnings(cfg config.Config, access control.Access) (all []string) {
+	if len(access.By) == 0 {
+		return nil
+	}
+	for name, addr := range map[string]string{"http": cfg.HTTP, "mirror": cfg.Mirror} {
+		if host, _, err := net.SplitHostPort(addr); err == nil && host != "localhost" && !net.ParseIP(host).IsLoopback() {
+			all = append(all, fmt.Sprintf("the overlay is private, but --%s %s serves anyone who can reach that port", name, addr))
 		}
 	}
-	return paths
+	slices.Sort(all)
+	return all
 }
 
-func accessWarnings(cfg config.Config, access control.Access, stray []string) (all []string) {
-	effect := "nothing"
-	if len(access.By) == 0 {
-		effect = "nothing and the overlay is open"
+// checkConsent refuses to run an open overlay unless the settings ask for one.
+func (p *plan) checkConsent() error {
+	if p.private.Secrets != nil || p.cfg.NeedsNoSecret() {
+		return nil
 	}
-	for _, setting := range cfg.EmptyRestrictions {
-		all = append(all, fmt.Sprintf("%s is empty, so it restricts %s: give it a value, or remove it", setting, effect))
-	}
-	if len(access.By) > 0 {
-		for name, addr := range map[string]string{"http": cfg.HTTP, "mirror": cfg.Mirror} {
-			if host, _, err := net.SplitHostPort(addr); err == nil && host != "localhost" && !net.ParseIP(host).IsLoopback() {
-				all = append(all, fmt.Sprintf("the overlay is private, but --%s %s serves anyone who can reach that port", name, addr))
-			}
-		}
-		slices.Sort(all)
-		return all
-	}
-	for _, path := range stray {
-		all = append(all, fmt.Sprintf("%s has no effect unless a setting names it, and the overlay is open", path))
-	}
-	return all
+	return fmt.Errorf("%w: this daemon has seeds or former neighbors, but no secret, so anyone could join its overlay: "+
+		"for a private overlay, pass --join TOKEN or --secret-file FILE; for an open one, pass --private=false", tapestry.ErrOption)
 }
 
 // Access describes who may join the daemon's overlay.
@@ -105,16 +74,10 @@ func (d *Daemon) Access() control.Access { return d.guard.current() }
 
 func (g *guard) current() control.Access {
 	secrets := int(g.secretCount.Load())
-	access := accessOf(g.configWithLists(), secrets > 0, *cmp.Or(g.strayFiles.Load(), new([]string)))
+	access := accessOf(g.configWithLists(), secrets > 0)
 	access.Secrets = secrets
-	access.Dropped = g.restrictions.Load().droppedKeys()
 	access.Summary = access.Summarize()
 	return access
-}
-
-func (g *guard) accessConditions() []health.Condition {
-	access := g.current()
-	return append(g.restrictions.Load().conditions(access), accessConditions(g.configWithLists(), access)...)
 }
 
 // natOptions returns the node's options for relaying, port mapping and bulk connections.

@@ -49,7 +49,11 @@ func (h *advisedHost) file(name, text string) string {
 func (h *advisedHost) launch(settings ...string) *advisedHost {
 	h.Helper()
 	h.stop()
-	h.file(config.FileName, strings.Join(settings, "\n"))
+	text := strings.Join(settings, "\n")
+	if !strings.Contains(text, "private:") {
+		text += "\nprivate: false"
+	}
+	h.file(config.FileName, text)
 	d, err := h.start()
 	if err != nil {
 		h.Fatal(err)

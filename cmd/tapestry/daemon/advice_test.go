@@ -44,10 +44,7 @@ func (o *operator) export(variables ...string) func() {
 }
 
 func (o *operator) reload() { _, _ = o.d.Reread() }
-func (o *operator) confirm() {
-	must(o.d.reread(control.ReloadRequest{ConfirmAccess: true, Restriction: "allow_file"}))
-}
-func (o *operator) drain() { must(o.d.api().Drain(o.Context(), control.DrainRequest{})) }
+func (o *operator) drain()  { must(o.d.api().Drain(o.Context(), control.DrainRequest{})) }
 func (o *operator) share() {
 	must(o.d.files.Share(o.Context(), control.ShareRequest{Dir: must(filepath.Abs("dir"))}))
 }
@@ -113,15 +110,11 @@ func TestAdviceEndsItsCondition(t *testing.T) {
 		{"failed reload", "reload_failed", "run tapestry reload", steps{o.configure("zoen: eu"), o.reload}, steps{o.configure(""), o.reload}},
 		{"other name", "config_ignored", "move its settings", steps{o.save("state/config.yml", "")}, steps{o.remove("state/config.yml")}},
 		{"comment", "comment_in_value", "and restart", steps{o.configure("zone: 'eu # main'"), o.restart}, steps{o.configure("zone: eu"), o.restart}},
-		{"empty setting", "access_setting_empty", "change the setting and restart", steps{o.configure("join:"), o.restart}, steps{o.configure(""), o.restart}},
-		{"dropped list", "access_widened", "--confirm-access allow_file",
-			steps{o.save("peers", onePeer), o.configure("allow_file: peers"), o.restart, o.configure("# open"), o.restart}, steps{o.confirm}},
 		{"deleted key", "state_deleted", "tapestry reload", steps{o.remove("state/key")}, steps{o.reload}},
 		{"replaced key", "state_deleted", "delete the file key, and run tapestry reload", steps{o.replaceKey}, steps{o.remove("state/key"), o.reload}},
 		{"deleted datastore", "state_deleted", "restart the daemon", steps{o.remove("state/datastore")}, steps{o.restart}},
 		{"deleted lists", "state_deleted", "restart the daemon, and share", append(fill, o.share, o.look, o.remove("state/folders")), steps{o.restart, o.share}},
-		{"stray file", "access", "change the setting and restart",
-			steps{o.save("state/allow", onePeer), o.restart}, steps{o.configure("allow_file: state/allow"), o.restart}},
+		{"public port", "access", "change the setting and restart", steps{o.configure("http: :0"), o.restart}, steps{o.configure("http: 127.0.0.1:0"), o.restart}},
 		{"stopped server", "backend_down", "start or repair the server", steps{o.configure("expose: db=127.0.0.1:1"), o.reload},
 			steps{o.configure("expose: db=" + busy.Addr().String()), o.reload}},
 		{"low disk", "mirror_disk_low", "lower --mirror-min-free", steps{o.configure("mirror: 127.0.0.1:0\nmirror_min_free: 1000000GiB"), o.restart},

@@ -97,9 +97,6 @@ type Options struct {
 	RecentLog func() []control.LogEntry
 	// Conditions returns the problems of the process that runs the daemon. It may be nil.
 	Conditions func() []tapestry.Condition
-	// Widened, if not nil, is called before the daemon opens any port, if it lacks restrictions
-	// that it used to run with. An error aborts the start.
-	Widened func(warnings []tapestry.Condition) error
 	// Stop is called when a client asks for a shutdown, which the caller of Start then performs.
 	// It must not block.
 	Stop func()
@@ -124,13 +121,12 @@ func Start(cfg config.Config, opts Options) (*Daemon, error) {
 		d.health.Register("process", opts.Conditions)
 	}
 	for _, step := range []func() error{
-		d.openState, d.openPlan, func() error { return d.guard.openRestrictions(opts.Widened) }, d.saveOverlay,
+		d.openState, d.openPlan, d.saveOverlay,
 		d.openStore, d.guard.saveRotation, d.checkBuffers, d.openHost, d.inheritNeighbors,
 		d.openTraces, func() error { return d.openNode(opts.Show) }, d.openServices, d.openStores, d.openSocket, d.openEdge, d.openMirror, d.openFollower,
-		d.watchState, d.watchConfig, d.startWatcher,
+		d.recordStart, d.watchState, d.watchConfig, d.startWatcher,
 	} {
 		if err := step(); err != nil {
-			d.guard.restoreRestrictions()
 			return nil, errors.Join(err, d.Close())
 		}
 	}
@@ -160,7 +156,7 @@ func (d *Daemon) openPlan() error {
 	d.initial, d.cfg = p, p.cfg
 	d.writes = retriedWrites{d.health, d.retries}
 	d.guard.adopt(p, &d.cfg, d.log, d.writes)
-	d.health.Register("access", d.guard.accessConditions)
+	d.health.Register("access", func() []health.Condition { return accessConditions(d.Access()) })
 	return nil
 }
 

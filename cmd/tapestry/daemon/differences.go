@@ -43,6 +43,9 @@ func (d *Daemon) changedSettings(now, next *plan) []string {
 	if d.guard.secretCount.Load() == 0 && next.private.HasSecret { // It has been copied into the state directory.
 		keys = append(keys, "secret_file")
 	}
+	if d.guard.secretCount.Load() == 0 && next.createsOverlay {
+		keys = append(keys, "private")
+	}
 	return keys
 }
 

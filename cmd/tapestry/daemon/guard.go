@@ -24,14 +24,12 @@ type guard struct {
 	host    host.Host
 	node    *tapestry.Node
 
-	lists        atomic.Pointer[accessLists]
-	secrets      atomic.Pointer[secrets]
-	restrictions atomic.Pointer[restrictionRecord]
-	lastRecord   *restrictionRecord       // of the last run; nil if it is unknown
-	strayFiles   atomic.Pointer[[]string] // a recent result of findStrayFiles, so that status needs no disk
-	secretCount  atomic.Int32             // len(private.Secrets), for readers that must not wait for a reload
-	certificate  string
-	tokenSeeds   []tapestry.SeedSource
+	lists       atomic.Pointer[accessLists]
+	secrets     atomic.Pointer[secrets]
+	record      atomic.Pointer[state.LastRun]
+	secretCount atomic.Int32 // len(private.Secrets), for readers that must not wait for a reload
+	certificate string
+	tokenSeeds  []tapestry.SeedSource
 
 	reloadMu sync.Mutex
 	private  state.Overlay // guarded by reloadMu after Start

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/localpath"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
@@ -55,20 +56,12 @@ func isPublic(seed string) bool {
 // JoinCommand returns the command with which another host joins an open overlay through this
 // daemon, or through its routers.
 func (d *Daemon) JoinCommand() string {
-	command := "tapestry daemon --seed ADDRESS"
+	command := "tapestry daemon --private=false --seed ADDRESS"
 	if seeds := d.node.JoinAddrs(); len(seeds) > 0 {
-		command = "tapestry daemon --seed " + shellWord(seeds[0])
+		command = "tapestry daemon --private=false --seed " + localpath.ShellWord(seeds[0])
 	}
 	if d.cfg.Network != tapestry.DefaultNetwork {
 		command += " --network " + d.cfg.Network
 	}
 	return command
-}
-
-// shellWord quotes the brackets of an IPv6 address, which a shell takes for a pattern.
-func shellWord(address string) string {
-	if address[0] == '[' {
-		return "'" + address + "'"
-	}
-	return address
 }

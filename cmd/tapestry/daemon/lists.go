@@ -3,7 +3,6 @@ package daemon
 import (
 	"errors"
 	"maps"
-	"slices"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -171,12 +170,6 @@ func (d *Daemon) Reload() (err error) {
 // configWithLists returns the settings of the start, with the paths of the lists in effect.
 func (g *guard) configWithLists() config.Config {
 	cfg, l := *g.cfg, g.lists.Load()
-	cfg.EmptyRestrictions = slices.DeleteFunc(slices.Clone(cfg.EmptyRestrictions), func(source string) bool {
-		key := keyOfSource(source)
-		keepsAllowFile := key == "allow_file" && l.allowFile != cfg.AllowFile
-		keepsRevokedFile := key == "revoked_file" && l.revokedFile != cfg.RevokedFile
-		return keepsAllowFile || keepsRevokedFile
-	})
 	cfg.AllowFile, cfg.RevokedFile = l.allowFile, l.revokedFile
 	return cfg
 }

@@ -88,7 +88,7 @@ func TestReloadAppliesLists(t *testing.T) {
 				saveFile(t, step.file, lines.Replace(step.contents))
 				saveConfig(t, base+step.config)
 				outcome, admitted := "error", ""
-				if reply, err := d.reread(control.ReloadRequest{}); err == nil {
+				if reply, err := d.reread(control.ReloadRequest{ConfirmAccess: true}); err == nil {
 					outcome = fmt.Sprint(reply.Applied, reply.Restart)
 				}
 				for i, name := range "ABC" {
@@ -112,7 +112,7 @@ func (echoer) Stream(_ context.Context, _ tapestry.GUID, s network.Stream) { io.
 func TestReloadEndsOnlyDownloadsOfUnlistedNodes(t *testing.T) {
 	start := func() *Daemon {
 		t.Chdir(t.TempDir())
-		saveConfig(t, "")
+		saveConfig(t, "private: false")
 		cfg := must(loadSaved())
 		cfg.State = t.TempDir()
 		d := must(Start(cfg, Options{Version: "test", Log: slog.New(slog.DiscardHandler), Settings: loadSaved}))
@@ -173,7 +173,7 @@ func TestReloadReportsPendingRestrictions(t *testing.T) {
 	saveFile(t, "text", tapestry.NewSecret())
 	saveFile(t, "serials", "1")
 	saveFile(t, "psk", swarm)
-	saveConfig(t, "")
+	saveConfig(t, "private: false")
 	d := must(startSaved())
 	defer d.Close()
 	expect := func(text, keys string) {
@@ -185,10 +185,11 @@ func TestReloadReportsPendingRestrictions(t *testing.T) {
 	}
 	expect(certify(t)+"revoked_file: serials", "operator, revoked_file")
 	expect("private: true", "private")
+	expect("", "private")
 	expect("secret_file: text", "secret_file")
 	expect("swarm_key_file: psk", "swarm_key_file")
-	expect("mirror_origin: r.test", "mirror_origin")
-	expect("http: 127.0.0.1:0\nhttp_token_file: text", "http_token_file")
+	expect("private: false\nmirror_origin: r.test", "mirror_origin")
+	expect("private: false\nhttp: 127.0.0.1:0\nhttp_token_file: text", "http_token_file")
 	saveFile(t, "secret", tapestry.NewSecret())
 	expect("", "secret_file")
 }

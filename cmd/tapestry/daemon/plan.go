@@ -23,23 +23,26 @@ import (
 
 // A plan is a valid configuration, with the contents of the files that it refers to.
 type plan struct {
-	cfg         config.Config
-	running     predecessor
-	self        peer.ID // empty if there is no key yet
-	token       *token.Token
-	private     state.Overlay
-	save        func(*guard) error // persists private at the start; nil if there is no need
-	access      control.Access
-	lists       accessLists
-	certificate string // the daemon's own; empty if it needs none
-	secrets     secrets
-	seeds       []tapestry.SeedSource
-	fileSeeds   []bootstrap.Seed
-	options     []tapestry.Option // those that depend on the settings alone
-	services    forward.Settings
-	checkCAs    []string // the contents of the files that its option check-ca names
-	listeners   []listener
-	retried     []listener // those that need not be available at the start
+	cfg            config.Config
+	running        predecessor
+	self           peer.ID // empty if there is no key yet
+	token          *token.Token
+	private        state.Overlay
+	save           func(*guard) error // persists private at the start; nil if there is no need
+	createsOverlay bool
+	lastRun        state.LastRun
+	dropped        []state.Restriction // those of lastRun whose removal a reload confirms
+	access         control.Access
+	lists          accessLists
+	certificate    string // the daemon's own; empty if it needs none
+	secrets        secrets
+	seeds          []tapestry.SeedSource
+	fileSeeds      []bootstrap.Seed
+	options        []tapestry.Option // those that depend on the settings alone
+	services       forward.Settings
+	checkCAs       []string // the contents of the files that its option check-ca names
+	listeners      []listener
+	retried        []listener // those that need not be available at the start
 }
 
 // A predecessor is a running daemon, whose socket and ports a restart would free.
@@ -48,6 +51,8 @@ type predecessor struct {
 	ports  []string              // see listener.port; nil if the daemon does not report them
 	token  *token.Token          // for a join file that is a pipe, and so cannot be read again
 	reload control.ReloadRequest // the request in progress, if any
+	// hadPeer stands in for the datastore, which the daemon has locked. It is nil without a daemon.
+	hadPeer func() bool
 }
 
 // prepare decides whether a configuration is valid, for Start, Reread and Check alike. Every check
@@ -56,8 +61,8 @@ func prepare(cfg config.Config, running predecessor) (*plan, error) {
 	p := &plan{cfg: cfg, running: running}
 	for _, step := range []func() error{
 		p.readSeeds, p.readState, p.selectOverlay, p.readAllowed, p.readAdmission, p.readSecrets, p.checkListen,
-		p.checkTokenSeeds, p.selectOptions, p.checkAttributes, p.checkServices, p.checkAccidents, p.checkSocket,
-		p.checkMirror, p.checkListeners,
+		p.checkTokenSeeds, p.selectOptions, p.checkAttributes, p.checkServices, p.checkSocket, p.checkMirror,
+		p.checkListeners, p.checkRestrictions, p.checkConsent,
 	} {
 		if err := step(); err != nil {
 			return nil, err
@@ -75,17 +80,13 @@ func Check(ctx context.Context, cfg config.Config, socket string) ([]tapestry.Co
 	if socket != "" { // Without a response, any busy port may be the daemon's.
 		status, _ = control.NewClient(socket, tapestry.DefaultTimeout).Status(ctx, control.StatusRequest{})
 		running.ports = status.Ports
+		running.hadPeer = func() bool { return status.Node.Links+status.Node.Clients > 0 || status.Node.Isolated }
 	}
 	p, err := prepare(cfg, running)
 	if err != nil {
 		return nil, err
 	}
-	widened := readRestrictionRecord(cfg.State).with(cfg).conditions(p.access)
-	for i := range widened {
-		widened[i].Text = "after a start with these settings, " + widened[i].Text
-		widened[i].Fix = "give the daemon that setting, unless the change is intended"
-	}
-	return slices.Concat(widened, p.warnings(), p.portWarnings(status.Conditions), accessConditions(p.cfg, p.access)), nil
+	return slices.Concat(p.warnings(), p.portWarnings(status.Conditions), accessConditions(p.access)), nil
 }
 
 func (p *plan) readSeeds() (err error) {
@@ -123,7 +124,7 @@ func (p *plan) selectOptions() error {
 	if err != nil {
 		return err
 	}
-	p.access = accessOf(cfg, p.private.Secrets != nil, findStrayFiles(cfg))
+	p.access = accessOf(cfg, p.private.Secrets != nil)
 	for _, o := range []struct {
 		setting string
 		option  tapestry.Option

@@ -18,6 +18,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/internal/host/transports"
+	"github.com/tapestry-dolr/tapestry/internal/state"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
@@ -135,10 +136,12 @@ func TestStartReloadAndCheckAgree(t *testing.T) {
 	texts, valid := randomConfigs(rand.New(rand.NewPCG(1, 0)))
 	for _, template := range texts {
 		saveConfig(t, good)
+		must(0, state.LastRun{}.Save("."))
 		d, err := startSaved()
 		if err != nil {
 			t.Fatal(err)
 		}
+		must(0, state.LastRun{}.Save(".")) // The verdict must not depend on former configurations.
 		text := addresses.Replace(template)
 		saveConfig(t, text)
 		beside := checkSaved(t, d.cfg.ControlSocket())

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"strings"
 
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/internal/input"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
@@ -53,11 +55,34 @@ func (p *plan) selectOverlay() (err error) {
 			"or delete %s there to reset it", p.cfg.State, state.OverlayFile)
 	case p.cfg.SecretOptional:
 		err = fmt.Errorf("%w: secret_optional: requires private, join or secret_file", tapestry.ErrOption)
+	case !p.cfg.NeedsNoSecret() && len(p.seeds) == 0 && !p.hadPeer():
+		err = p.createSecret()
 	}
 	if err == nil {
 		p.cfg.Network, err = o.NetworkFor(p.cfg.Network, tapestry.DefaultNetwork)
 	}
 	return err
+}
+
+// hadPeer reports whether the state directory has ever been in an overlay with another node.
+func (p *plan) hadPeer() bool {
+	if p.running.hadPeer != nil {
+		return p.running.hadPeer()
+	}
+	return state.DirHadPeer(p.cfg.State)
+}
+
+// checkMove refuses the secrets of another private overlay, which would get the daemon's files and
+// services. An overlay that no other host has joined may be abandoned.
+func (p *plan) checkMove(key string, t token.Token) error {
+	o := &p.private
+	hasJoined := o.Token != "" && !o.Unconfirmed
+	if o.Recognizes(t) || (!hasJoined && !p.hadPeer()) {
+		return nil
+	}
+	return fmt.Errorf("%w: %s: it is for another overlay than state directory %s, and that overlay would get this host's files and services: "+
+		"to join it without them, use another --state, or move this directory away; "+
+		"only if it is your own overlay with a new secret, delete secret, overlay.json and roster.json there", tapestry.ErrOption, key, p.cfg.State)
 }
 
 // useSaved selects the saved overlay. t is nil, or differs from the last token at most in its
@@ -73,6 +98,11 @@ func (p *plan) useSaved(t *token.Token) error {
 // worked too, so that a wrong token loses nothing.
 func (p *plan) useToken(t token.Token, replace bool) error {
 	o := &p.private
+	if !replace {
+		if err := p.checkMove("join", t); err != nil {
+			return err
+		}
+	}
 	invalid := o.UseToken(t)
 	_, err := o.NetworkFor(p.cfg.Network, tapestry.DefaultNetwork)
 	if err = errors.Join(err, invalid); err != nil || !replace {
@@ -85,14 +115,23 @@ func (p *plan) useToken(t token.Token, replace bool) error {
 
 func (p *plan) useSecretFile(known bool) (err error) {
 	o := &p.private
-	if o.Unconfirmed {
-		o.OverlayInfo, known = state.OverlayInfo{}, false
+	if o.Secrets, err = state.ReadSecrets(p.cfg.SecretFile); err != nil {
+		return fmt.Errorf("secret_file: %w", err)
+	}
+	// A file that has supplied the secret before may have been rotated while the daemon was stopped.
+	given := token.Token{Secrets: o.Secrets}
+	isForeign := !o.External && !o.Recognizes(given)
+	if isForeign && !o.Unconfirmed {
+		if err := p.checkMove("secret_file", given); err != nil {
+			return err
+		}
+	}
+	if isForeign || o.Unconfirmed {
+		o.OverlayInfo = state.OverlayInfo{}
+		known = false
 	}
 	external, wasExternal := p.cfg.SecretFile != o.Path, o.External
 	o.Path = p.cfg.SecretFile
-	if o.Secrets, err = state.ReadSecrets(o.Path); err != nil {
-		return fmt.Errorf("secret_file: %w", err)
-	}
 	isUpToDate := known && external == wasExternal && o.Damage() == nil
 	needsNoRecord := !known && p.cfg.SecretOptional
 	if isUpToDate || needsNoRecord {
@@ -110,6 +149,7 @@ func (p *plan) createSecret() error {
 	}
 	p.private.OverlayInfo = state.OverlayInfo{Network: p.cfg.Network}
 	p.private.Create()
+	p.createsOverlay = true
 	p.save = (*guard).savePrivateOverlay
 	return nil
 }
@@ -237,6 +277,9 @@ func readJoinToken(cfg config.Config) (*token.Token, error) {
 		return nil, nil
 	}
 	t, err := token.Parse(text)
+	if err != nil && strings.ContainsRune(text, 0) {
+		err = input.ErrZeroByte
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", where, err)
 	}

@@ -6,158 +6,88 @@ import (
 	"strings"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/setting"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
-// A restrictionRecord describes a run of the daemon, and holds the restrictions of earlier runs
-// until the operator confirms their removal. It is immutable.
-type restrictionRecord struct {
-	values   map[string][]string // the latest values of each restriction, by key
-	files    map[string]string   // the config file that holds a restriction in this run; see recordedPath
-	inactive []string            // the keys of the restrictions that this run lacks; nil before release 0.9.0
-	serving  []string            // see servingFlags
-	// requiresSecret is apart from values, because the removal of a secret needs no confirmation.
-	requiresSecret bool
-	// emptySettings lists the empty settings that left the overlay open. Only release 0.8.0 sets it.
-	emptySettings []string
+// This file keeps the record of the last run, with which the next start is compared.
 
-	// These fields are not persisted.
-	dropped    []restriction // those of values that this run lacks; nil in a record from the file
-	unreadable error         // why the earlier restrictions are unknown
+// recordStart is the last step of a start that writes, because a failed start is no run.
+func (d *Daemon) recordStart() error {
+	p := d.initial
+	d.warnOfLostFlags(p.lastRun.Serving)
+	run := p.record(nil)
+	run.Serving = servingFlags(p.cfg)
+	return d.guard.saveRecord(run)
 }
 
-// The file maps the key of each restriction to its values. These keys hold the record's other
-// fields. A release keeps the keys that it does not know.
-const (
-	fileKeyPrefix = "file of " // followed by the key of a restriction
-	inactiveKey   = "not in effect"
-	servingKey    = "serving"
-	emptyKey      = "empty settings"
-	// secretKey is also the key of the secret as a restriction. A run without one lists it under
-	// inactiveKey, which release 0.9.0 overwrites, so that statement never outlasts its run.
-	secretKey = "secret"
-)
-
-// readRestrictionRecord returns the record of the last run in dir.
-func readRestrictionRecord(dir string) restrictionRecord {
-	file, err := state.ReadRestrictions(dir)
-	r := decodeRestrictions(file)
-	r.unreadable = err
-	return r
-}
-
-func decodeRestrictions(file state.Restrictions) restrictionRecord {
-	r := restrictionRecord{values: map[string][]string{}, files: map[string]string{}}
-	for key, values := range file { // unordered: the keys are independent
-		held, isFile := strings.CutPrefix(key, fileKeyPrefix)
-		switch {
-		case key == inactiveKey:
-			r.inactive = values
-		case key == servingKey:
-			r.serving = values
-		case key == emptyKey:
-			r.emptySettings = values
-		case key == secretKey:
-			r.requiresSecret = true
-		case isFile && len(values) > 0:
-			r.files[held] = values[0]
-		case len(values) > 0:
-			r.values[key] = values
+// record returns the record of the last run with the plan's changes. It omits the settings in
+// pending, which wait for a restart. The restrictions of a disabled feature stay, for its return.
+func (p *plan) record(pending []string) state.LastRun {
+	run := p.lastRun
+	run.Restrictions = maps.Clone(run.Restrictions)
+	for _, r := range p.restrictions() {
+		if len(r.values) > 0 && !slices.Contains(pending, r.Setting) {
+			run.Restrictions[r.Restriction] = r.values
 		}
 	}
-	return r
+	for _, r := range p.dropped {
+		delete(run.Restrictions, r)
+	}
+	return run
 }
 
-func (r restrictionRecord) encode() state.Restrictions {
-	file := state.Restrictions{inactiveKey: r.inactive, servingKey: r.serving, emptyKey: r.emptySettings}
-	maps.DeleteFunc(file, func(_ string, values []string) bool { return values == nil })
-	maps.Copy(file, r.values)
-	if r.requiresSecret {
-		file[secretKey] = []string{"required"}
+// recordNewLists records the lists that a failed reload has added to former.
+func (g *guard) recordNewLists(former accessLists) {
+	run, now := *g.record.Load(), g.lists.Load()
+	run.Restrictions = maps.Clone(run.Restrictions)
+	if now.allowFile != former.allowFile {
+		run.Restrictions[state.Restriction{Setting: "allow_file"}] = pathValues(now.allowFile)
 	}
-	for key, path := range r.files { // unordered: the keys are independent
-		file[fileKeyPrefix+key] = []string{path}
+	if now.revokedFile != former.revokedFile {
+		run.Restrictions[state.Restriction{Setting: "revoked_file"}] = pathValues(now.revokedFile)
 	}
-	return file
+	_ = g.saveRecord(run) // The reload already fails with an error.
 }
 
-// with returns the record of a daemon that runs with cfg. Any restriction replaces a record that is
-// unreadable.
-func (r restrictionRecord) with(cfg config.Config) restrictionRecord {
-	next := r
-	next.values = maps.Clone(r.values)
-	next.files = map[string]string{}
-	next.emptySettings = nil
-	next.dropped = nil
-	for _, s := range restrictionsOf(cfg, r.pinnedServices()...) {
-		if len(s.values) > 0 && s.isFromFile(cfg) {
-			next.files[s.key] = recordedPath(cfg)
+func (g *guard) saveRecord(run state.LastRun) error {
+	g.record.Store(&run)
+	return g.writes.writeOrRetry("the record of access restrictions", func() error {
+		g.reloadMu.Lock()
+		defer g.reloadMu.Unlock()
+		return g.record.Load().Save(g.cfg.State) // A retry must not undo a later reload.
+	})
+}
+
+// servingFlags returns the settings with the trait Serves that flags or variables set, and the
+// options of those that they set too.
+func servingFlags(cfg config.Config) (keys []string) {
+	for _, key := range table.With(setting.Serves) {
+		if len(table.Strings(&cfg, key)) == 0 || cfg.IsFromFile(key) {
+			continue
 		}
-		switch {
-		case !s.applies:
-		case len(s.values) > 0:
-			next.values[s.key] = s.values
-			next.unreadable = nil
-		case r.values[s.key] != nil:
-			next.dropped = append(next.dropped, s)
+		keys = append(keys, key)
+		for _, s := range table {
+			if strings.HasPrefix(s.Key, key+"_") && cfg.IsSet(s.Key) && !cfg.IsFromFile(s.Key) {
+				keys = append(keys, s.Key)
+			}
 		}
-	}
-	if r.requiresSecret && slices.ContainsFunc(secretSettings, cfg.IsFromFile) {
-		next.files[secretKey] = recordedPath(cfg)
-	}
-	next.inactive = next.inactiveKeys()
-	return next
-}
-
-func (r restrictionRecord) pinnedServices() (names []string) {
-	for key := range r.values { // unordered: pinRestrictions sorts
-		if name, ok := strings.CutPrefix(key, "connect "); ok {
-			names = append(names, strings.TrimSuffix(name, " peer"))
-		}
-	}
-	return names
-}
-
-// confirmed returns the record without the dropped restrictions that q confirms, and their keys.
-func (r restrictionRecord) confirmed(q control.ReloadRequest) (next restrictionRecord, keys []string) {
-	next = r
-	next.values = maps.Clone(r.values)
-	next.dropped = nil
-	next.unreadable = nil
-	for _, s := range r.dropped {
-		if confirms(q, s.key) {
-			delete(next.values, s.key)
-			keys = append(keys, s.key)
-		} else {
-			next.dropped = append(next.dropped, s)
-		}
-	}
-	next.inactive = next.inactiveKeys()
-	return next, keys
-}
-
-func (r restrictionRecord) droppedKeys() (keys []string) {
-	for _, s := range r.dropped {
-		keys = append(keys, s.key)
 	}
 	return keys
 }
 
-// inactiveKeys never returns nil, which stands for an older release.
-func (r restrictionRecord) inactiveKeys() []string {
-	keys := append([]string{}, r.droppedKeys()...)
-	if !r.requiresSecret {
-		keys = append(keys, secretKey)
+// warnOfLostFlags names the features among the former servingFlags that this run lacks.
+func (d *Daemon) warnOfLostFlags(former []string) {
+	for _, key := range table.With(setting.Serves) {
+		if !slices.Contains(former, key) || len(table.Strings(&d.cfg, key)) > 0 {
+			continue
+		}
+		needed := []string{key}
+		for _, option := range former {
+			if strings.HasPrefix(option, key+"_") && !d.cfg.IsSet(option) {
+				needed = append(needed, option)
+			}
+		}
+		d.log.Warn("the last run had --" + setting.Flag(key) + ", and this one does not: if programs need it, add " + strings.Join(needed, ", ") + " to " + d.cfg.File)
 	}
-	return keys
-}
-
-// replaces reports whether r must be written over the file that holds former. An unreadable file is
-// kept, so that its warning outlasts a restart.
-func (r restrictionRecord) replaces(former restrictionRecord) bool {
-	if r.unreadable != nil {
-		return false
-	}
-	return former.unreadable != nil || !maps.EqualFunc(former.encode(), r.encode(), slices.Equal)
 }

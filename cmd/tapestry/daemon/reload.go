@@ -53,13 +53,6 @@ func (d *Daemon) reread(q control.ReloadRequest) (reply control.ReloadReply, err
 	if now == nil {
 		return reply, errors.New("the daemon has not started")
 	}
-	defer func() {
-		d.guard.noteRestrictions(d.settings.Load().plan.cfg)
-		if err == nil && q.ConfirmAccess {
-			reply.Confirmed = d.guard.confirmAccess(q)
-		}
-		reply.Dropped = d.guard.restrictions.Load().droppedKeys()
-	}()
 	lists := *d.guard.lists.Load()
 	var next *plan
 	cfg, err := d.loadConfig()
@@ -76,7 +69,8 @@ func (d *Daemon) reread(q control.ReloadRequest) (reply control.ReloadReply, err
 	}
 	if err != nil {
 		d.guard.narrowListsDespiteError(cfg)
-		secrets := d.guard.retireSecretsDespiteError()
+		d.guard.recordNewLists(lists)
+		secrets := d.guard.retireSecretsDespiteError(d.asPredecessor(cfg))
 		services := d.forwarder.Narrow(cfg.SalvageForwarding())
 		revoked := slices.Concat(now.revoked, d.guard.lists.Load().changedSince(lists), secrets, services)
 		slices.Sort(revoked)
@@ -97,7 +91,11 @@ func (d *Daemon) reread(q control.ReloadRequest) (reply control.ReloadReply, err
 	}
 	d.settings.Store(&settings{plan: next, restart: reply.Restart})
 	d.log.Warn("configuration reloaded", "applied", reply.Applied, "restart_for", reply.Restart)
-	return reply, nil
+	for _, r := range next.dropped {
+		reply.Confirmed = append(reply.Confirmed, r.String())
+	}
+	pending := append(slices.Clone(reply.Restart), secretRestriction.Setting) // Only a start adds a secret.
+	return reply, d.guard.saveRecord(next.record(pending))
 }
 
 // accessAfterFailure describes the effect of a failed reload that has applied the revocations of
@@ -112,7 +110,7 @@ func accessAfterFailure(revoked []string) string {
 
 // asPredecessor describes the daemon to a start with cfg.
 func (d *Daemon) asPredecessor(cfg config.Config) predecessor {
-	running := predecessor{socket: d.cfg.ControlSocket(), ports: d.ports()}
+	running := predecessor{socket: d.cfg.ControlSocket(), ports: d.ports(), hadPeer: func() bool { return state.HadPeer(d.store) }}
 	if cfg.JoinFile == d.cfg.JoinFile && isStream(cfg.JoinFile) {
 		running.token = d.initial.token
 	}
@@ -198,9 +196,10 @@ func (g *guard) overlaySecrets(next *plan) ([]string, error) {
 
 // retireSecretsDespiteError applies the secret file during a failed reload, if that file is valid
 // and lacks a secret that is in effect.
-func (g *guard) retireSecretsDespiteError() (applied []string) {
+func (g *guard) retireSecretsDespiteError(running predecessor) (applied []string) {
 	private := g.privateOverlay()
-	p := &plan{cfg: g.initial.cfg, running: predecessor{token: g.initial.token}}
+	running.token = g.initial.token
+	p := &plan{cfg: g.initial.cfg, running: running}
 	if isStream(private.Path) || p.selectOverlay() != nil {
 		return nil
 	}

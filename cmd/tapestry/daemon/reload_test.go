@@ -12,7 +12,7 @@ import (
 func TestReloadListsAppliedAndPendingSettings(t *testing.T) {
 	t.Chdir(t.TempDir())
 	saveFile(t, "token", "one\n")
-	text := "http: 127.0.0.1:0\nhttp_token_file: token\nnetwork: 0123\n"
+	text := "private: false\nhttp: 127.0.0.1:0\nhttp_token_file: token\nnetwork: 0123\n"
 	saveConfig(t, strings.Replace(text, "0123", "83", 1)) // as earlier versions read it
 	d, err := startSaved()
 	if err != nil {

@@ -4,47 +4,59 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/localpath"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/setting"
-	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
-	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
-// A restriction is a setting whose omission widens access. The secret is not among those of
-// restrictionsOf, because the state directory supplies it until the operator deletes it there.
+// A restriction is a setting whose omission widens access. Once a daemon has run with one, a start
+// or reload that lacks it fails until the operator drops it (ADR 98).
 type restriction struct {
-	key     string   // of the setting; for an option of a service, followed by a space and more
-	values  []string // empty if the setting is omitted
-	applies bool     // the part of the daemon that it restricts is enabled
-	effect  string   // of the omission
+	state.Restriction
+	values []string // empty if the setting is omitted
+	effect string   // of the omission
 }
 
-// restrictionsOf returns the restrictions of cfg. connected names services that have had pins.
-func restrictionsOf(cfg config.Config, connected ...string) (all []restriction) {
-	for _, s := range table {
-		if s.Without == "" {
-			continue
-		}
-		r := restriction{s.Key, table.Strings(&cfg, s.Key), s.Within == "" || table.Strings(&cfg, s.Within) != nil, s.Without}
-		if s.Is(setting.Path) && r.values != nil {
-			r.values = pathValues(r.values[0])
-		}
-		all = append(all, r)
+// secretRestriction stands for the overlay's secret, whichever setting or file supplies it.
+var secretRestriction = state.Restriction{Setting: "secret"}
+
+// restrictions returns the restrictions that the plan has or could have. It omits those of disabled
+// features, because removing a feature widens nothing.
+func (p *plan) restrictions() (all []restriction) {
+	add := func(key string, values []string, effect string) {
+		all = append(all, restriction{state.Restriction{Setting: key}, values, effect})
 	}
-	return slices.Concat(all, serviceRestrictions(cfg), pinRestrictions(cfg, connected))
+	cfg := p.cfg
+	var secret []string
+	if p.private.Secrets != nil && !cfg.SecretOptional {
+		secret = []string{"required"}
+	}
+	add(secretRestriction.Setting, secret, "nodes would need no secret")
+	add("allow_file", pathValues(cfg.AllowFile), "unlisted nodes would be admitted")
+	add("swarm_key_file", pathValues(cfg.SwarmKeyFile), "nodes would need no swarm key")
+	add("operator", cfg.Operator, "nodes would need no certificate")
+	if len(cfg.Operator) > 0 {
+		add("revoked_file", pathValues(cfg.RevokedFile), "revoked nodes would be admitted again")
+	}
+	if cfg.Mirror != "" {
+		add("mirror_origin", cfg.MirrorOrigin, "the mirror would contact any origin")
+	}
+	if cfg.Proxy != "" {
+		add("proxy_names", cfg.ProxyNames, "the proxy would reach all services")
+	}
+	return slices.Concat(all, allowRestrictions(cfg), p.pinRestrictions())
 }
 
-// serviceRestrictions returns the allow list of each exposed service. One backend without a list
+// allowRestrictions returns the allow list of each exposed service. One backend without a list
 // opens the service to all members.
-func serviceRestrictions(cfg config.Config) (all []restriction) {
+func allowRestrictions(cfg config.Config) (all []restriction) {
 	exposed, _, _ := cfg.Services() // cfg has been validated.
 	backends := map[string][]forward.ExposeSpec{}
 	for _, s := range exposed {
@@ -52,7 +64,7 @@ func serviceRestrictions(cfg config.Config) (all []restriction) {
 		backends[name] = append(backends[name], s)
 	}
 	for _, name := range slices.Sorted(maps.Keys(backends)) {
-		r := restriction{key: "expose " + name + " allow", applies: true, effect: "every member may call " + name}
+		r := restriction{state.Restriction{Setting: "expose", Service: name, Option: "allow"}, nil, "every member could call " + name}
 		for _, s := range backends[name] {
 			if s.Allow == "" {
 				r.values = nil
@@ -67,19 +79,20 @@ func serviceRestrictions(cfg config.Config) (all []restriction) {
 
 // pinRestrictions returns the pinned peers of each service that a port or the proxy leads to. An
 // entry without pins inherits those of the other entries of its service.
-func pinRestrictions(cfg config.Config, connected []string) (all []restriction) {
-	s, _ := cfg.Forwarding() // cfg has been validated.
+func (p *plan) pinRestrictions() (all []restriction) {
+	s, _ := p.cfg.Forwarding() // The settings have been validated.
 	pins := map[string][]string{}
-	if p := s.Proxy; p.Listen != "" && len(p.Names) == 0 && !p.OnlyNames { // It still leads to them.
-		for _, name := range connected {
-			pins[name] = nil
+	proxyReachesAll := s.Proxy.Listen != "" && len(s.Proxy.Names) == 0 && !s.Proxy.OnlyNames
+	for r := range p.lastRun.Restrictions { // unordered: sorted below
+		if r.Setting == "connect" && proxyReachesAll {
+			pins[r.Service] = nil
 		}
 	}
 	for _, entry := range slices.Concat(s.Connect, s.Proxy.Names) {
 		name := strings.ToLower(entry.Name)
 		var peers []string
-		for _, p := range entry.Peers {
-			peers = append(peers, p.String())
+		for _, id := range entry.Peers {
+			peers = append(peers, id.String())
 		}
 		for _, id := range entry.Nodes {
 			peers = append(peers, id.String())
@@ -91,15 +104,9 @@ func pinRestrictions(cfg config.Config, connected []string) (all []restriction) 
 		pins[name] = values
 	}
 	for _, name := range slices.Sorted(maps.Keys(pins)) {
-		all = append(all, restriction{"connect " + name + " peer", pins[name], true, "any member can pose as " + name})
+		all = append(all, restriction{state.Restriction{Setting: "connect", Service: name, Option: "peer"}, pins[name], "any member could pose as " + name})
 	}
 	return all
-}
-
-// isFromFile reports whether the config file holds the restriction.
-func (s restriction) isFromFile(cfg config.Config) bool {
-	key, _, _ := strings.Cut(s.key, " ")
-	return cfg.IsFromFile(key) || (key == "connect" && cfg.IsFromFile("proxy_names"))
 }
 
 // pathValues returns the values of a setting that is a path, in a form that is valid in any working
@@ -114,142 +121,42 @@ func pathValues(path string) []string {
 	return []string{path}
 }
 
-// confirmCommand returns the command that confirms the removal of one restriction.
-func confirmCommand(key string) string {
-	if strings.Contains(key, " ") {
-		key = "'" + key + "'"
+// checkRestrictions fails if the plan lacks a restriction of the last run that no reload drops.
+func (p *plan) checkRestrictions() (err error) {
+	if p.lastRun, err = state.ReadLastRun(p.cfg.State); err != nil {
+		return err
 	}
-	return strings.TrimSpace("tapestry reload --confirm-access " + key)
-}
-
-// conditions returns a warning for each dropped restriction.
-func (r restrictionRecord) conditions(access control.Access) (all []health.Condition) {
-	warn := func(subject, text string) {
-		if len(access.By) == 0 {
-			text += "; the overlay is open to anyone who can reach it"
-		}
-		all = append(all, health.Condition{
-			Kind: "access_widened", Subject: subject, Severity: health.Warning, Text: text,
-			Fix: "restart the daemon with its former settings; if the change is intended, run " + confirmCommand(subject) + " while the daemon runs",
-		})
-	}
-	if r.unreadable != nil {
-		warn("", fmt.Sprintf("a restriction may be missing, because the record of the former ones is unreadable: %v", r.unreadable))
-	}
-	for _, s := range r.dropped {
-		key, _, _ := strings.Cut(s.key, " ")
-		flag := " --" + setting.Flag(key) + " "
-		warn(s.key, fmt.Sprintf("a restriction is missing, so %s: the daemon used to run with%s", s.effect, flag+strings.Join(r.values[s.key], flag)))
-	}
-	return all
-}
-
-// isOptionOf reports whether a setting configures what another one enables, as mirror_origin does
-// for mirror.
-func isOptionOf(key, enabler string) bool { return strings.HasPrefix(key, enabler+"_") }
-
-// servingFlags returns the settings with the trait Serves that flags or variables set, and the
-// options of those that they set too.
-func servingFlags(cfg config.Config) (keys []string) {
-	for _, key := range table.With(setting.Serves) {
-		if len(table.Strings(&cfg, key)) == 0 || cfg.IsFromFile(key) {
-			continue
-		}
-		keys = append(keys, key)
-		for _, s := range table {
-			if isOptionOf(s.Key, key) && cfg.IsSet(s.Key) && !cfg.IsFromFile(s.Key) {
-				keys = append(keys, s.Key)
-			}
+	q := p.running.reload
+	for r := range p.lastRun.Restrictions { // unordered: at most one matches
+		// The settings may still have it as a flag or a variable, which only a restart removes.
+		if q.ConfirmAccess && q.Restriction == r.String() {
+			p.dropped = append(p.dropped, r)
 		}
 	}
-	return keys
-}
-
-// settingsOf returns a setting with the trait Serves, and its recorded options that cfg lacks.
-func (r restrictionRecord) settingsOf(key string, cfg config.Config) []string {
-	keys := []string{key}
-	for _, s := range table {
-		isRecorded := slices.Contains(r.serving, s.Key) || r.values[s.Key] != nil // Release 0.9.0 has no options in serving.
-		if isOptionOf(s.Key, key) && isRecorded && !cfg.IsSet(s.Key) {
-			keys = append(keys, s.Key)
+	var problems []string
+	for _, r := range p.restrictions() {
+		former := p.lastRun.Restrictions[r.Restriction]
+		switch {
+		case len(r.values) > 0 || former == nil || slices.Contains(p.dropped, r.Restriction):
+		case q.ConfirmAccess && q.Restriction == "":
+			p.dropped = append(p.dropped, r.Restriction)
+		default:
+			problems = append(problems, r.describeLoss(former, p.cfg.State))
 		}
 	}
-	return keys
-}
-
-// openRestrictions compares the restrictions of this start with the record, and updates it.
-func (g *guard) openRestrictions(onWidened func([]health.Condition) error) error {
-	saved := readRestrictionRecord(g.cfg.State)
-	next := saved
-	next.requiresSecret = slices.Contains(g.access.By, "secret")
-	next = next.with(*g.cfg)
-	next.serving = servingFlags(*g.cfg)
-	for _, key := range table.With(setting.Serves) {
-		if slices.Contains(saved.serving, key) && len(table.Strings(g.cfg, key)) == 0 {
-			needed := strings.Join(saved.settingsOf(key, *g.cfg), ", ")
-			g.log.Warn("the last run had --" + setting.Flag(key) + ", and this one does not: if programs need it, add " + needed + " to " + g.cfg.File)
-		}
+	if problems != nil {
+		return fmt.Errorf("%w: %s", tapestry.ErrOption, strings.Join(problems, "; "))
 	}
-	if warnings := next.conditions(g.access); len(warnings) > 0 && onWidened != nil {
-		if err := onWidened(warnings); err != nil {
-			return err
-		}
-	}
-	if saved.unreadable == nil && state.HasRun(g.cfg.State) {
-		g.lastRecord = &saved
-	}
-	g.restrictions.Store(&saved)
-	g.setRestrictions(next)
 	return nil
 }
 
-// restoreRestrictions undoes openRestrictions after a failed start, which does not count as a run.
-// The record of a first start stays, because a datastore without one implies an open run.
-func (g *guard) restoreRestrictions() {
-	if g.lastRecord != nil {
-		g.setRestrictions(*g.lastRecord)
+// describeLoss says how to restore or drop a missing restriction, which had the former values.
+func (r restriction) describeLoss(former []string, dir string) string {
+	flag := " --" + setting.Flag(r.Setting) + " "
+	restore := flag + strings.Join(former, flag)
+	if r.Restriction == secretRestriction {
+		restore = " --join or --secret-file"
 	}
-}
-
-// noteRestrictions records the restrictions that are in effect after a reload.
-func (g *guard) noteRestrictions(cfg config.Config) {
-	running := g.configWithLists()
-	// The services are those of the reload. The other settings may be waiting for a restart.
-	for _, s := range table {
-		for _, key := range []string{s.Key, cmp.Or(s.Within, s.Key)} {
-			if s.Without != "" && !s.Is(setting.Reloads) {
-				table.Value(&cfg, key).Set(table.Value(&running, key))
-			}
-		}
-	}
-	g.setRestrictions(g.restrictions.Load().with(cfg))
-}
-
-// confirmAccess ends the warnings of dropped restrictions, and returns their keys.
-func (g *guard) confirmAccess(q control.ReloadRequest) []string {
-	next, keys := g.restrictions.Load().confirmed(q)
-	g.setRestrictions(next)
-	return keys
-}
-
-// setRestrictions replaces the record, and persists it if it has changed. The daemon runs even if
-// that fails.
-func (g *guard) setRestrictions(next restrictionRecord) {
-	former := g.restrictions.Swap(&next)
-	if !next.replaces(*former) {
-		return
-	}
-	err := g.writes.writeOrRetry("the record of access restrictions", func() error {
-		g.reloadMu.Lock()
-		defer g.reloadMu.Unlock()
-		record := g.restrictions.Load()
-		err := state.SaveRestrictions(g.cfg.State, record.encode())
-		if atomicfile.DiskUnwritable(err) && len(record.values)+len(record.files) == 0 {
-			_ = os.Remove(state.RestrictionsPath(g.cfg.State)) // A confirmation then holds without space.
-		}
-		return err
-	})
-	if err != nil {
-		g.log.Error("cannot record the access restrictions", "error", err)
-	}
+	return fmt.Sprintf("a restriction of the last run is missing, so %s: restore%s, or drop it with: tapestry reload --confirm-access %s --state %s",
+		r.effect, restore, localpath.ShellWord(r.String()), localpath.ShellWord(dir))
 }

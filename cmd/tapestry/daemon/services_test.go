@@ -70,11 +70,11 @@ func TestReloadEndsWarningsOfOpenOverlay(t *testing.T) {
 	server := must(net.Listen("tcp", "127.0.0.1:0"))
 	defer server.Close()
 	saveFile(t, "peers", testPeer(1).String())
-	saveConfig(t, "")
+	saveConfig(t, "private: false")
 	d := must(startSaved())
 	defer d.Close()
 	for _, text := range []string{"", "allow_file: peers"} {
-		saveConfig(t, text)
+		saveConfig(t, "private: false\n"+text)
 		must(d.Reread())
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()

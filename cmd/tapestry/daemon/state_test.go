@@ -32,7 +32,7 @@ type stateFixture struct {
 }
 
 func newStateFixture(t *testing.T) *stateFixture {
-	cfg, err := config.Load(config.Sources{Home: t.TempDir()})
+	cfg, err := config.Load(config.Sources{Home: t.TempDir(), Flags: map[string]any{"private": "false"}})
 	f := &stateFixture{T: t, cfg: cfg}
 	f.must(err)
 	dir, err := os.MkdirTemp("", "state") // t.TempDir may be too long for a socket.
@@ -163,12 +163,8 @@ func TestRestrictionsOnFullDisk(t *testing.T) {
 
 	f.cfg.AllowFile = ""
 	defer disktest.Limit(t, 0)()
-	for _, want := range []bool{true, false} {
-		f.must(f.restart())
-		if got := f.reports("access_widened"); got != want {
-			t.Errorf("warning: %t, want %t", got, want)
-		}
-		f.d.guard.confirmAccess(control.ReloadRequest{ConfirmAccess: true})
+	if err := f.restart(); !strings.Contains(fmt.Sprint(err), lacks("allow_file")) {
+		t.Errorf("a start without the list: %v", err)
 	}
 }
 

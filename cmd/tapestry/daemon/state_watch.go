@@ -20,7 +20,6 @@ const stateCheckInterval = 2 * time.Second
 // reload writes them again.
 func (d *Daemon) watchState() error {
 	d.inventory = state.NewInventory(d.cfg.State)
-	d.guard.strayFiles.Store(new(findStrayFiles(d.cfg)))
 	var failure atomic.Pointer[error]
 	d.health.Register("state directory", func() []health.Condition {
 		all := d.deletionConditions()
@@ -36,7 +35,6 @@ func (d *Daemon) watchState() error {
 		for job.Sleep(d.retries.Context(), stateCheckInterval) {
 			err := d.keepLockAndSocket()
 			failure.Store(&err)
-			d.guard.strayFiles.Store(new(findStrayFiles(d.cfg)))
 		}
 	})
 	return nil

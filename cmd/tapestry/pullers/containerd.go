@@ -7,12 +7,13 @@ import (
 	"maps"
 	"os"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/localpath"
 )
 
 const containerdDir = "/etc/containerd"
@@ -232,7 +233,7 @@ func (c *containerd) reinstall() []string {
 	command := "sudo tapestry mirror install containerd"
 	add := func(flag, value string) {
 		if value != "" {
-			command += " " + flag + " " + shellWord(value)
+			command += " " + flag + " " + localpath.ShellWord(value)
 		}
 	}
 	add("--at", c.Mirror)
@@ -253,15 +254,6 @@ func (c *containerd) reinstall() []string {
 		command += " --force"
 	}
 	return []string{command}
-}
-
-var plainWord = regexp.MustCompile(`^[\w./:@-]+$`)
-
-func shellWord(text string) string {
-	if plainWord.MatchString(text) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
 func (c *containerd) inspectHosts(r *Report) error {

@@ -17,6 +17,8 @@ type Surroundings struct {
 	Addrs  []multiaddr.Multiaddr `json:"addrs"`            // its own, when it last had neighbors
 	Client bool                  `json:"client,omitempty"` // it was a client then
 	Peers  []peer.AddrInfo       `json:"peers,omitempty"`  // clients that it may be able to dial
+	// HadPeer makes the record exist even if all its peers were clients, which are not saved.
+	HadPeer bool `json:"had_peer,omitempty"`
 }
 
 // LoadSurroundings returns the saved surroundings, which are empty if there are none.

@@ -73,6 +73,7 @@ func (d *Driver) lastAddress(id idspace.ID) string {
 func (d *Driver) Admitted(c network.Conn) {
 	id := records.IDOf(c.RemotePeer())
 	d.lastAddrs.Add(id, addrs.Remote(c))
+	d.cfg.Surroundings.notePeer(d.cfg.Jobs)
 	d.cfg.Surroundings.stale.Notify()
 	d.report(func(m *recovery.Machine, now mono.Time) {
 		m.OnNeighbors(d.peers.count())

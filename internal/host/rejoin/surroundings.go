@@ -27,6 +27,7 @@ type Surroundings struct {
 	store *records.Store
 	book  *records.Book
 	stale job.Signal // the connected clients may have changed
+	first sync.Once  // for the first peer of this run
 
 	mu      sync.Mutex
 	current records.Surroundings
@@ -75,6 +76,12 @@ func (s *Surroundings) update(change func(*records.Surroundings)) {
 // SaveOwn persists the addresses and the role by which the neighbors know this node.
 func (s *Surroundings) SaveOwn(own []multiaddr.Multiaddr, client bool) {
 	s.update(func(r *records.Surroundings) { r.Addrs, r.Client = own, client })
+}
+
+// notePeer persists, in the background, that the node has had a peer.
+func (s *Surroundings) notePeer(jobs *job.Group) {
+	save := func() { s.update(func(r *records.Surroundings) { r.HadPeer = true }) }
+	s.first.Do(func() { jobs.Go(save) })
 }
 
 // AddLocalPeers records clients that this client can probably dial. They displace earlier ones.

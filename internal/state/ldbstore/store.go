@@ -38,12 +38,12 @@ var errReopening = errors.New("datastore is reopening after a write error")
 // after one has failed, even if the disk was full only briefly. It is safe for concurrent use.
 type Store struct {
 	open     func() (datastore.Batching, error)
-	openView func() (reader, error) // the fallback if open fails
+	openView func() (Reader, error) // the fallback if open fails
 	probe    func() error           // tests whether the disk is writable, before the old database is closed
 	onChange func(error)            // called with the error when writes start to fail, and with nil on recovery
 
 	dbMu    sync.RWMutex // write-locked while the database is replaced
-	db      reader       // a view, or nil, if open has failed
+	db      Reader       // a view, or nil, if open has failed
 	queries int          // open queries, which closing the database would truncate; guarded by mu
 
 	reopenMu sync.Mutex // serializes attempts to reopen; guards deferred
@@ -55,8 +55,8 @@ type Store struct {
 	group *job.Group // runs reopenLoop; canceled by Close
 }
 
-// A reader is a database that may not support writes.
-type reader interface {
+// A Reader is a database that may not support writes.
+type Reader interface {
 	datastore.Read
 	io.Closer
 }
@@ -70,11 +70,11 @@ var _ datastore.Batching = (*Store)(nil)
 // start to fail, and with nil when they succeed again. If the database can only be read, Open
 // succeeds, and Err reports the cause.
 func Open(dir string, onChange func(error)) (*Store, error) {
-	return newStore(openLevelDB(dir), func() (reader, error) { return openView(dir) }, spaceProbe(dir), onChange)
+	return newStore(openLevelDB(dir), func() (Reader, error) { return OpenView(dir) }, spaceProbe(dir), onChange)
 }
 
 // newStore opens a store with the given database, view and disk probe.
-func newStore(open func() (datastore.Batching, error), view func() (reader, error), probe func() error, onChange func(error)) (*Store, error) {
+func newStore(open func() (datastore.Batching, error), view func() (Reader, error), probe func() error, onChange func(error)) (*Store, error) {
 	s := &Store{open: open, openView: view, probe: probe, onChange: onChange, writing: map[*time.Time]bool{}, group: job.NewGroup()}
 	err := s.openDB()
 	if s.db == nil || errors.Is(err, os.ErrPermission) { // The process probably runs as the wrong user.
@@ -176,7 +176,7 @@ func (s *Store) trackWrite() (end func()) {
 }
 
 // use calls f with the current database.
-func (s *Store) use(f func(reader) error) error {
+func (s *Store) use(f func(Reader) error) error {
 	s.dbMu.RLock()
 	defer s.dbMu.RUnlock()
 	if s.db == nil {
@@ -214,7 +214,7 @@ func (s *Store) writeOrDefer(ctx context.Context, c change) error {
 
 // apply applies a change to the current database, and records a failure.
 func (s *Store) apply(ctx context.Context, c change) error {
-	err := s.use(func(r reader) error {
+	err := s.use(func(r Reader) error {
 		if db, ok := r.(datastore.Batching); ok {
 			return c(ctx, db)
 		}
@@ -328,26 +328,26 @@ func (s *Store) Close() error {
 
 // Get implements datastore.Read.
 func (s *Store) Get(ctx context.Context, k datastore.Key) (value []byte, err error) {
-	err = s.use(func(d reader) (err error) { value, err = d.Get(ctx, k); return err })
+	err = s.use(func(d Reader) (err error) { value, err = d.Get(ctx, k); return err })
 	return value, err
 }
 
 // Has implements datastore.Read.
 func (s *Store) Has(ctx context.Context, k datastore.Key) (has bool, err error) {
-	err = s.use(func(d reader) (err error) { has, err = d.Has(ctx, k); return err })
+	err = s.use(func(d Reader) (err error) { has, err = d.Has(ctx, k); return err })
 	return has, err
 }
 
 // GetSize implements datastore.Read.
 func (s *Store) GetSize(ctx context.Context, k datastore.Key) (size int, err error) {
 	size = -1
-	err = s.use(func(d reader) (err error) { size, err = d.GetSize(ctx, k); return err })
+	err = s.use(func(d Reader) (err error) { size, err = d.GetSize(ctx, k); return err })
 	return size, err
 }
 
 // Query implements datastore.Read. The database is not reopened until the results are closed.
 func (s *Store) Query(ctx context.Context, q query.Query) (all query.Results, err error) {
-	err = s.use(func(d reader) (err error) {
+	err = s.use(func(d Reader) (err error) {
 		all, err = d.Query(ctx, q)
 		if err == nil {
 			s.addQueries(1)

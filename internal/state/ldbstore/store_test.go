@@ -69,7 +69,7 @@ func (b *database) Batch(context.Context) (datastore.Batch, error) {
 func openFake(t *testing.T, d *volume) (s *Store, events *[]error) {
 	t.Helper()
 	events = new([]error)
-	s, err := newStore(d.open, func() (reader, error) { return d.values, nil }, d.probe, func(err error) { *events = append(*events, err) })
+	s, err := newStore(d.open, func() (Reader, error) { return d.values, nil }, d.probe, func(err error) { *events = append(*events, err) })
 	if err != nil {
 		t.Fatal(err)
 	}

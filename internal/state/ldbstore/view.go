@@ -25,6 +25,9 @@ type view struct {
 	damaged bool // the manifest does not describe the files, so the view has rebuilt it
 }
 
+// OpenView opens the database in dir for reading. No process may have it open for writing.
+func OpenView(dir string) (Reader, error) { return openView(dir) }
+
 // openView opens the database in dir. One that does not exist is empty.
 func openView(dir string) (*view, error) {
 	disk, err := storage.OpenFile(dir, true)

@@ -6,8 +6,6 @@
 //	help     the text of the flag and of the reference page
 //	is       the setting's traits, separated by spaces
 //	words    words that suggest this setting in the name of an unknown variable
-//	without  for a restriction that the daemon remembers, the effect of its omission
-//	within   the key of the setting that enables what it restricts, if any
 package setting
 
 import (
@@ -24,22 +22,20 @@ type Trait string
 
 // The traits.
 const (
-	Size      Trait = "size"      // it is a number of bytes, which may have a unit
-	Path      Trait = "path"      // it is a path, which may begin with ~
-	Beside    Trait = "beside"    // it may hold paths that are relative to the config file
-	Input     Trait = "input"     // the daemon reads that file when it starts
-	Reloads   Trait = "reloads"   // a change takes effect without a restart
-	Access    Trait = "access"    // it determines who can use the daemon, or what for
-	Restricts Trait = "restricts" // it keeps others out, so an empty value is suspicious
-	Admits    Trait = "admits"    // it makes the overlay private
-	Serves    Trait = "serves"    // other programs depend on what it enables
+	Size    Trait = "size"    // it is a number of bytes, which may have a unit
+	Path    Trait = "path"    // it is a path, which may begin with ~
+	Beside  Trait = "beside"  // it may hold paths that are relative to the config file
+	Input   Trait = "input"   // the daemon reads that file when it starts
+	Reloads Trait = "reloads" // a change takes effect without a restart
+	Access  Trait = "access"  // it determines who can use the daemon, or what for
+	Serves  Trait = "serves"  // other programs depend on what it enables
 )
 
 // A Setting is one row of a Table.
 type Setting struct {
-	Key, Group, Default, Help, Without, Within string
-	Words                                      []string
-	Type                                       reflect.Type
+	Key, Group, Default, Help string
+	Words                     []string
+	Type                      reflect.Type
 
 	traits []string
 	index  int
@@ -79,7 +75,7 @@ func Of[T any]() (table Table[T]) {
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[T]()) {
 		if tag := f.Tag.Get; tag("koanf") != "-" {
 			table = append(table, Setting{
-				Key: tag("koanf"), Group: tag("group"), Default: tag("default"), Help: tag("help"), Without: tag("without"), Within: tag("within"),
+				Key: tag("koanf"), Group: tag("group"), Default: tag("default"), Help: tag("help"),
 				Words: strings.Fields(tag("words")), Type: f.Type, traits: strings.Fields(tag("is")), index: f.Index[0],
 			})
 		}
