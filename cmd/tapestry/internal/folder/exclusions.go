@@ -44,7 +44,7 @@ type Share struct {
 }
 
 // AddShared excludes from target what s leaves out, also behind the links that s follows. It does
-// nothing unless they [Overlap], or if s leaves out the target.
+// nothing unless one contains the other, or if s leaves out the target.
 func (x *Exclusions) AddShared(target string, s Share) error {
 	patterns, err := parsePatterns(s.Exclude)
 	if err != nil || len(s.Exclude)+len(s.Omitted) == 0 {
@@ -132,13 +132,6 @@ func (x Exclusions) FirstFile(m *Manifest) string {
 		}
 	}
 	return ""
-}
-
-// Overlap reports whether two directories are the same, or one contains the other, by whatever
-// names they are given. target need not exist.
-func Overlap(target, dir string) bool {
-	_, _, ok := relate(target, dir)
-	return ok
 }
 
 // relate returns the path of dir in target, or else that of target in dir.
