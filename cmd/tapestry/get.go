@@ -65,7 +65,8 @@ a failed entry does not stop the others. Without PATH, a pipe gets only the fold
 
 --update replaces and deletes the files of an earlier get, once all new content has arrived. If
 one was edited, nothing changes; --force overwrites it, or keeps it if the folder no longer has
-it. An update does not read files whose inode, size and times are unchanged; --checksum does.
+it. A version that has no file in common with the copy needs --delete. An update does not read
+files whose inode, size and times are unchanged; --checksum does.
 
 --update --delete makes any directory exactly equal to the folder. It overwrites your edits and
 deletes all extra files, so try --dry-run first. It spares state directories and the homes of

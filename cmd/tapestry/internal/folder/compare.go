@@ -22,6 +22,7 @@ type comparison struct {
 	options   Options
 	record    *Record // nil if none can be kept
 	history   history
+	unrelated bool // see recorder
 	guard     *guard
 
 	plan    *plan
@@ -412,8 +413,11 @@ func (c *comparison) compareFormerFile(o *occupant, former []Entry) error {
 			return err
 		}
 	}
-	switch {
-	case slices.ContainsFunc(former, o.equals):
+	switch i := slices.IndexFunc(former, o.equals); {
+	case i >= 0 && c.unrelated && former[i].hasData():
+		c.plan.conflicts.Unrelated = true
+		c.plan.conflicts.add(o.path, false)
+	case i >= 0:
 		c.plan.deletions = append(c.plan.deletions, o)
 	case c.options.Force: // From now on, it is the user's.
 		c.plan.older = c.plan.older[:len(c.plan.older)-len(former)]

@@ -34,15 +34,14 @@ func (h history) hasContent(o *occupant) bool {
 	return slices.ContainsFunc(former, o.equals)
 }
 
-// resembles reports whether most non-empty files of h recur in entries, by path or by content.
-func (h history) resembles(entries []*Entry) bool {
+// recurrence counts the non-empty files of h, and those that recur in entries, by path or by content.
+func (h history) recurrence(entries []*Entry) (files, recurring int) {
 	contents := make(map[[32]byte]bool)
 	for _, e := range entries {
 		if e.hasData() {
 			contents[e.SHA256] = true
 		}
 	}
-	var files, recurring int
 	var counted, matched string // the latest paths, so that each counts once
 	for _, e := range h {
 		if !e.hasData() {
@@ -58,7 +57,7 @@ func (h history) resembles(entries []*Entry) bool {
 			recurring++
 		}
 	}
-	return 2*recurring > files
+	return files, recurring
 }
 
 // without splits off the entries at or below the excluded paths. Their parent directories stay.

@@ -140,3 +140,35 @@ func TestRandomFoldersInOneDirectory(t *testing.T) {
 		})
 	}
 }
+
+func TestUpdateToUnrelatedVersionNeedsDelete(t *testing.T) {
+	photos := []string{"d/1", "one", "d/2", "two", ".keep", ""}
+	for name, c := range map[string]struct {
+		next    []string
+		related bool
+	}{
+		"other files":        {next: []string{"text", "3"}},
+		"no files":           {},
+		"same directory":     {next: []string{"d/3", "three"}},
+		"same empty file":    {next: []string{"text", "3", ".keep", ""}},
+		"one path recurs":    {[]string{"d/1", "new"}, true},
+		"one content recurs": {[]string{"renamed", "one"}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newReplica(t, build(t, photos...))
+			next := build(t, c.next...)
+			if !c.related {
+				for _, r.Force = range []bool{false, true} {
+					_, err := Prepare(t.Context(), r.dir, describe(t, next), r.Options)
+					if conflict, ok := errors.AsType[*ConflictError](err); !ok || !conflict.Unrelated {
+						t.Fatalf("Prepare = %v, want a conflict", err)
+					}
+					wantTree(t, r.dir, dump(t, build(t, photos...)))
+				}
+				r.Delete = true
+			}
+			r.get(next)
+			wantTree(t, r.dir, dump(t, next))
+		})
+	}
+}

@@ -14,6 +14,7 @@ type Options struct {
 	Force bool
 	// Update replaces and deletes the unchanged entries of earlier versions. The tree does not change
 	// until all new files are staged. A read-only tree is changed too, and stays read-only.
+	// Deleting files for a version that has none of their paths or contents is a conflict.
 	Update bool
 	// Delete makes an update replace and delete all entries that differ from the version, including
 	// the user's. It spares state directories, the homes of login accounts, and mount points that the
@@ -141,7 +142,9 @@ func (t *Target) compare() error {
 	}
 	top := newOccupant("", info)
 	own, excluded, dropped := t.recorder.selectHistory(t.selection)
-	return t.newComparison(own, newGuard(t.options)).run(top, excluded, dropped)
+	c := t.newComparison(own, newGuard(t.options))
+	c.unrelated = t.recorder.unrelated
+	return c.run(top, excluded, dropped)
 }
 
 func (t *Target) prepare() error {

@@ -15,7 +15,8 @@ type recorder struct {
 	update   bool // Options.Update
 	required bool // the restore fails without a record
 
-	record *Record // nil if none can be kept
+	record    *Record // nil if none can be kept
+	unrelated bool    // no file on record recurs in the version; set by selectHistory
 }
 
 // load reads the record of dir from the directory store.
@@ -68,7 +69,10 @@ func (rec *recorder) selectHistory(selected *selection) (h, excluded history, dr
 	h, excluded = h.without(selected.excludes)
 	// An update says that the version belongs to a folder in the directory, but not to which.
 	unambiguous := rec.update && !r.Mixed && !dropped
-	sameFolder := same || unambiguous || h.resembles(selected.entries)
+	files, recurring := h.recurrence(selected.entries)
+	_, recurringExcluded := excluded.recurrence(selected.excluded)
+	rec.unrelated = !same && recurring+recurringExcluded == 0
+	sameFolder := same || unambiguous || 2*recurring > files
 	if sameFolder || (rec.update && rec.overlapsOnly(h, selected.entries)) {
 		return h, excluded, dropped
 	}
