@@ -103,6 +103,9 @@ func (g *getCommand) run(name string) (err error) {
 	if g.guid, err = content.ParseGUID(name); err != nil {
 		return cmdline.Usage(err)
 	}
+	if g.exclude, err = folder.ResolvePatterns(g.to, g.exclude); err != nil {
+		return cmdline.Usage(err)
+	}
 	if err := g.options.Exclude.Add(g.exclude); err != nil {
 		return cmdline.Usage(err)
 	}

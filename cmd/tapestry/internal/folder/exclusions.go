@@ -20,7 +20,7 @@ type Exclusions struct {
 // An exclusion is what one directory leaves out. That is the target, unless inner or outer is set.
 // Behind a link that the directory follows, both may be.
 type exclusion struct {
-	patterns patterns
+	patterns Patterns
 	paths    map[string]bool
 	inner    string // the path of the directory in the target
 	outer    string // the path of the target in the directory
@@ -28,7 +28,7 @@ type exclusion struct {
 
 // Add excludes what the patterns match. They are as in [Scanner.Exclude].
 func (x *Exclusions) Add(exclude []string) error {
-	patterns, err := parsePatterns(exclude)
+	patterns, err := ParsePatterns(exclude)
 	if len(patterns) > 0 {
 		x.add(exclusion{patterns: patterns})
 	}
@@ -46,7 +46,7 @@ type Share struct {
 // AddShared excludes from target what s leaves out, also behind the links that s follows. It does
 // nothing unless one contains the other, or if s leaves out the target.
 func (x *Exclusions) AddShared(target string, s Share) error {
-	patterns, err := parsePatterns(s.Exclude)
+	patterns, err := ParsePatterns(s.Exclude)
 	if err != nil || len(s.Exclude)+len(s.Omitted) == 0 {
 		return err
 	}
@@ -86,6 +86,7 @@ func (x *Exclusions) add(e exclusion) {
 	folded := exclusion{inner: fold(e.inner), outer: fold(e.outer), paths: make(map[string]bool)}
 	for _, p := range e.patterns {
 		p.glob = fold(p.glob)
+		p.literal = fold(p.literal)
 		folded.patterns = append(folded.patterns, p)
 	}
 	for p := range e.paths {
@@ -104,7 +105,7 @@ func (e exclusion) matches(p string) bool {
 		p = p[len(e.inner)+1:]
 	}
 	p = join(e.outer, p)
-	return e.paths[p] || e.patterns.match(p) != ""
+	return e.paths[p] || e.patterns.Match(p) != ""
 }
 
 func anyMatches(all []exclusion, p string) bool {

@@ -14,8 +14,8 @@ import (
 
 // A Scanner lists directory trees.
 type Scanner struct {
-	// Exclude holds patterns for [path.Match]. A pattern without a slash matches a name at any
-	// depth, and one with a slash matches the path from the top. A trailing slash is ignored.
+	// Exclude holds patterns with *, ? and [], as in a shell. One without a slash matches a name at
+	// any depth, and one with a slash matches the path from the top. A trailing slash is ignored.
 	Exclude []string
 	// FollowLinks replaces the symbolic links that leave the tree with their targets.
 	FollowLinks bool
@@ -68,7 +68,7 @@ func (l *Listing) AddUnreadable(p string, err error) {
 // Scan lists dir, which may itself be a symbolic link. It reads no files, and stops as soon as the
 // tree exceeds a limit.
 func (c Scanner) Scan(ctx context.Context, dir string) (Listing, error) {
-	patterns, err := parsePatterns(c.Exclude)
+	patterns, err := ParsePatterns(c.Exclude)
 	if err != nil {
 		return Listing{}, err
 	}
@@ -84,6 +84,7 @@ func (c Scanner) Scan(ctx context.Context, dir string) (Listing, error) {
 		return Listing{}, err
 	}
 	s := scan{Scanner: c, Listing: Listing{Manifest: new(Manifest)}, top: top, patterns: patterns, size: len(header)}
+	s.absolute = slices.DeleteFunc(slices.Clone(patterns), func(p pattern) bool { return !isRooted(p.text) || !strings.Contains(p.literal, "/") })
 	s.Entries = slices.Grow(s.Entries, c.Expected)
 	s.known = slices.Grow(s.known, c.Expected)
 	err = s.walk(ctx, position{osPath: top, base: top}, children)
@@ -95,7 +96,8 @@ type scan struct {
 	Scanner
 	Listing
 	top      string
-	patterns patterns
+	patterns Patterns
+	absolute Patterns // those that may be paths of this host, behind a link
 	count    tally
 	size     int // of the encoding
 	line     []byte
@@ -164,6 +166,10 @@ func (s *scan) add(ctx context.Context, at position, d fs.DirEntry) error {
 		s.Skipped = append(s.Skipped, Skipped{at.path, reason})
 		return nil
 	}
+	if len(at.via) > 0 && s.absolute.Covers(rootless(at.osPath)) {
+		s.omit(at.path, "its target is excluded")
+		return nil
+	}
 	if reason := s.unlistableType(at, d); reason != "" {
 		s.omit(at.path, reason)
 		return nil
@@ -213,7 +219,7 @@ func (s *scan) excluded(p string) string {
 	if reserved(name) {
 		return "an unfinished download"
 	}
-	if text := s.patterns.match(p); text != "" {
+	if text := s.patterns.Match(p); text != "" {
 		return "excluded by " + text
 	}
 	return ""
