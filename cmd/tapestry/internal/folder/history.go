@@ -34,6 +34,12 @@ func (h history) hasContent(o *occupant) bool {
 	return slices.ContainsFunc(former, o.equals)
 }
 
+// resembles reports whether most non-empty files of h recur in entries.
+func (h history) resembles(entries []*Entry) bool {
+	files, recurring := h.recurrence(entries)
+	return 2*recurring > files
+}
+
 // recurrence counts the non-empty files of h, and those that recur in entries, by path or by content.
 func (h history) recurrence(entries []*Entry) (files, recurring int) {
 	contents := make(map[[32]byte]bool)
@@ -58,6 +64,23 @@ func (h history) recurrence(entries []*Entry) (files, recurring int) {
 		}
 	}
 	return files, recurring
+}
+
+// sharesAny reports whether a non-empty file of h recurs in entries, or a link or non-empty file of
+// entries takes the place of something in h. Directories and empty files prove no relation.
+func (h history) sharesAny(entries []*Entry) bool {
+	wasFile := func(p string) bool {
+		former, _ := h.at(p)
+		return len(former) > 0
+	}
+	replaces := func(e *Entry) bool {
+		return (e.hasData() || e.Kind == Link) && (h.hasPath(e.Path) || topMatch(e.Path, wasFile) != "")
+	}
+	if slices.ContainsFunc(entries, replaces) {
+		return true
+	}
+	_, recurring := h.recurrence(entries)
+	return recurring > 0
 }
 
 // without splits off the entries at or below the excluded paths. Their parent directories stay.

@@ -14,7 +14,7 @@ var patterns = []struct {
 	covers *regexp.Regexp
 }{
 	{"d", regexp.MustCompile(`(^|/)d(/|$)`)},
-	{"*.b", regexp.MustCompile(`(^|/)a\.b(/|$)`)},
+	{"*.[!a]", regexp.MustCompile(`(^|/)a\.b(/|$)`)},
 	{"/a/", regexp.MustCompile(`^a(/|$)`)},
 	{"d/a*", regexp.MustCompile(`^d/a`)},
 	{"*/c*", regexp.MustCompile(`^[^/]+/c`)},
@@ -85,4 +85,40 @@ func (w *world) checkReadOnly(crashed bool, before, got map[string]node) {
 	for p, n := range before {
 		before[p] = n.locked()
 	}
+}
+
+// recurs reports whether a non-empty file of tree has its path or its content in the version.
+func (w *world) recurs(tree map[string]node) bool {
+	for p, old := range tree {
+		for q, n := range w.want {
+			if old.hasData() && n.hasData() && (p == q || old.data == n.data) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (n node) hasData() bool { return n.mode.IsRegular() && n.data != "" }
+
+// checkUnrelated checks that only Delete removes files for a version that shares no path and no
+// content with those before it.
+func (w *world) checkUnrelated(a attempt, undisturbed bool, before, got map[string]node) {
+	related := slices.ContainsFunc(w.offered, func(old map[string]node) bool {
+		for p, n := range old {
+			if now, ok := w.want[p]; ok && !(n.mode.IsDir() && now.mode.IsDir()) {
+				return true
+			}
+		}
+		return w.recurs(old)
+	})
+	for p, n := range before {
+		if _, listed := w.want[p]; !related && !listed && !a.Delete && a.editAt == 0 && n.hasData() && got[p].data != n.data {
+			w.Fatalf("%q is lost to an unrelated version", p)
+		}
+	}
+	if undisturbed && a.Delete && len(a.exclude) == 0 {
+		w.offered = nil
+	}
+	w.offered = append(w.offered, w.want)
 }

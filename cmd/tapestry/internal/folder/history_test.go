@@ -75,6 +75,7 @@ type world struct {
 	published map[string]bool   // the content of all versions
 	mine      map[string]string // the user's files
 	myDirs    map[string]bool   // the user's directories
+	offered   []map[string]node // the versions that may be on record
 	// discarding means that a run with Delete has begun, which only another one completes.
 	discarding  bool
 	interrupted bool // see switching
@@ -335,7 +336,8 @@ func (w *world) get(a attempt) {
 		maps.DeleteFunc(w.mine, func(p, _ string) bool { return !a.excludes(p) })
 		maps.DeleteFunc(w.myDirs, func(p string, _ bool) bool { return !got[p].mode.IsDir() })
 	}
-	conflict := errors.As(err, new(*folder.ConflictError))
+	refusal, conflict := errors.AsType[*folder.ConflictError](err)
+	w.checkUnrelated(a, undisturbed, before, got)
 	hadVersion := slices.ContainsFunc(slices.Collect(maps.Values(before)), func(n node) bool { return n.data != "" && w.published[n.data] })
 	switch {
 	case crashed || a.editAt > 0:
@@ -344,6 +346,7 @@ func (w *world) get(a attempt) {
 	case err == nil:
 		w.checkModes(a, before, got)
 		w.checkEqual(a, got)
+	case conflict && refusal.Unrelated && !a.Delete && (edited || len(a.exclude) > 0 || !w.recurs(before)) && maps.Equal(before, got):
 	case conflict && w.excludedInTheWay(a, before):
 	case conflict && (a.Delete || (a.Update && !edited && !w.discarding)):
 		w.Fatal("a conflict without a local edit")

@@ -152,6 +152,7 @@ func TestUpdateToUnrelatedVersionNeedsDelete(t *testing.T) {
 		"same directory":     {next: []string{"d/3", "three"}},
 		"same empty file":    {next: []string{"text", "3", ".keep", ""}},
 		"one path recurs":    {[]string{"d/1", "new"}, true},
+		"a new type":         {[]string{"d", "->e", "e/1", "new"}, true},
 		"one content recurs": {[]string{"renamed", "one"}, true},
 	} {
 		t.Run(name, func(t *testing.T) {

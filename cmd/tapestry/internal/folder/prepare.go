@@ -143,7 +143,7 @@ func (t *Target) compare() error {
 	top := newOccupant("", info)
 	own, excluded, dropped := t.recorder.selectHistory(t.selection)
 	c := t.newComparison(own, newGuard(t.options))
-	c.unrelated = t.recorder.unrelated
+	c.unrelated = t.recorder.unrelated && !t.options.Delete
 	return c.run(top, excluded, dropped)
 }
 

@@ -16,7 +16,7 @@ type recorder struct {
 	required bool // the restore fails without a record
 
 	record    *Record // nil if none can be kept
-	unrelated bool    // no file on record recurs in the version; set by selectHistory
+	unrelated bool    // the version has nothing in common with the record; set by selectHistory
 }
 
 // load reads the record of dir from the directory store.
@@ -69,10 +69,8 @@ func (rec *recorder) selectHistory(selected *selection) (h, excluded history, dr
 	h, excluded = h.without(selected.excludes)
 	// An update says that the version belongs to a folder in the directory, but not to which.
 	unambiguous := rec.update && !r.Mixed && !dropped
-	files, recurring := h.recurrence(selected.entries)
-	_, recurringExcluded := excluded.recurrence(selected.excluded)
-	rec.unrelated = !same && recurring+recurringExcluded == 0
-	sameFolder := same || unambiguous || 2*recurring > files
+	rec.unrelated = !same && !h.sharesAny(selected.entries) && !excluded.sharesAny(selected.excluded)
+	sameFolder := same || unambiguous || h.resembles(selected.entries)
 	if sameFolder || (rec.update && rec.overlapsOnly(h, selected.entries)) {
 		return h, excluded, dropped
 	}

@@ -188,6 +188,7 @@ func TestContinuesPastBadName(t *testing.T) {
 	m := of(file(long, "1"), file(long+"d/f", "22"), file(long+"e", ""), link(long+"l", "z"), file("z", "1"))
 	for _, old := range []string{build(t), build(t, "old", "old")} {
 		r := newReplica(t, old)
+		r.Delete = true
 		target, err := Prepare(t.Context(), r.dir, encode(t, m), r.Options)
 		must(t, err)
 		must(t, target.Write(m.Entries[0], []byte("1")))
@@ -296,8 +297,10 @@ func TestUpdateKeepsFilesThatItFound(t *testing.T) {
 				want = ""
 			}
 			r.get(build(t, c.version...))
-			r.get(build(t, c.version...))
-			r.get(build(t))
+			related := append([]string{"common", "2"}, c.version...)
+			r.get(build(t, related...))
+			r.get(build(t, "common", "2"))
+			must(t, os.Remove(r.dir+"/common"))
 			wantTree(t, r.dir, want)
 		})
 	}

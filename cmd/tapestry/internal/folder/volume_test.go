@@ -21,6 +21,7 @@ func simulateMount(t *testing.T, point string) {
 func TestMountHasItsOwnStagingAndSpace(t *testing.T) {
 	simulateMount(t, "disk")
 	r := newReplica(t, build(t, "disk/old", "old"))
+	r.Delete = true
 	next := build(t, "a", "1", "disk/d/b", "333", "disk/twin", "1")
 	target := r.prepare(next)
 	growth := func(device uint64) int64 { return target.plan.peakGrowth(device, target.tree.volumes, target.hints) }
