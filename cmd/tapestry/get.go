@@ -2,8 +2,10 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -15,7 +17,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
@@ -40,10 +41,12 @@ type getCommand struct {
 	cmd           *cobra.Command
 	to            string
 	share, dryRun bool
+	raw           bool
 	exclude       []string
 	options       folder.Options
 
 	guid   tapestry.GUID
+	digest []byte // as much of the SHA-256 as the user has given
 	daemon *control.Client
 	getter *download.Getter
 	bar    *termui.Bar
@@ -60,8 +63,8 @@ PATH already has is reused.
 A file replaces PATH only when complete. If PATH is a directory, the file is put there, named by
 its GUID.
 
-A folder is restored in PATH. Extra files are kept and reported, private files stay private, and
-a failed entry does not stop the others. Without PATH, a pipe gets only the folder's manifest.
+A folder requires PATH, and is restored there. Extra files are kept and reported, and a failed
+entry does not stop the others. Files and folders that are private at their source stay private.
 
 --update replaces and deletes the files of an earlier get, once all new content has arrived. If
 one was edited, nothing changes; --force overwrites it, or keeps it if the folder no longer has
@@ -91,6 +94,7 @@ repeated. --timeout limits only the time without data.`,
 	g.cmd.Flags().StringArrayVar(&g.exclude, "exclude", nil, "neither write nor delete names that match this pattern, or paths if it has a slash; repeatable")
 	g.cmd.Flags().BoolVar(&g.options.Checksum, "checksum", false, "with --update, also read the files that seem unchanged")
 	g.cmd.Flags().BoolVar(&g.options.Perms, "perms", false, "give existing entries the source's permissions for group and others, adding only what the umask allows")
+	g.cmd.Flags().BoolVar(&g.raw, "raw", false, "write a folder's manifest instead of its files")
 	g.cmd.Flags().BoolVar(&g.dryRun, "dry-run", false, "only list what would change")
 	g.cmd.Flags().BoolVar(&g.options.Times, "times", false, "restore the modification times of a folder's files")
 	return g.cmd
@@ -100,9 +104,10 @@ func (g *getCommand) run(name string) (err error) {
 	if g.JSON && g.to == "" {
 		return cmdline.Usage(errors.New("--json requires -o FILE, because the file's content would go to standard output"))
 	}
-	if g.guid, err = content.ParseGUID(name); err != nil {
+	if g.digest, err = content.ParseDigest(name); err != nil {
 		return cmdline.Usage(err)
 	}
+	g.guid = tapestry.GUID(g.digest)
 	if g.exclude, err = folder.ResolvePatterns(g.to, g.exclude); err != nil {
 		return cmdline.Usage(err)
 	}
@@ -115,6 +120,8 @@ func (g *getCommand) run(name string) (err error) {
 	switch {
 	case g.options.Delete && !g.options.Update:
 		return cmdline.Usage(errors.New("--delete requires --update"))
+	case g.folderOnly() && g.raw:
+		return cmdline.Usage(errors.New("--raw cannot be combined with --update, --dry-run, --exclude, --perms or --times"))
 	case g.folderOnly() && (inOrder || isNoDirectory):
 		return cmdline.Usage(errors.New("--update, --dry-run, --exclude, --perms and --times require -o with a directory"))
 	case inOrder && g.share:
@@ -163,31 +170,25 @@ func (g *getCommand) toStream(ctx context.Context) error {
 	}
 	defer body.Close()
 	g.bar.Clear() // The output may be the terminal that shows the bar.
+	in := bufio.NewReader(body)
+	start, err := in.Peek(len(folder.Magic) + 1)
+	if err != nil && err != io.EOF {
+		return err
+	}
+	if download.BeginsManifest(start) && !g.raw {
+		return cmdline.Usage(fmt.Errorf("the object is a folder; download it with: tapestry get %s -o DIR%s", g.guid, stateFlag(g.cmd)))
+	}
 	if g.to == "" {
-		return g.toStdout(bufio.NewReader(body))
+		return download.CopyVerified(g.Out, in, g.digest)
 	}
 	f, err := os.OpenFile(g.to, os.O_WRONLY, 0)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(download.CopyVerified(f, body, g.guid), f.Close()); err != nil {
+	if err := errors.Join(download.CopyVerified(f, in, g.digest), f.Close()); err != nil {
 		return err
 	}
 	return g.printFile(g.to, got)
-}
-
-// toStdout writes the object to standard output, but not a folder's manifest to a terminal.
-func (g *getCommand) toStdout(body *bufio.Reader) error {
-	if f, ok := g.Out.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
-		start, err := body.Peek(len(folder.Magic) + 1)
-		if err != nil && err != io.EOF {
-			return err
-		}
-		if download.BeginsManifest(start) {
-			return cmdline.Usage(fmt.Errorf("the object is a folder; download it with: tapestry get %s -o DIR%s", g.guid, stateFlag(g.cmd)))
-		}
-	}
-	return download.CopyVerified(g.Out, body, g.guid)
 }
 
 // toDisk writes a file or folder to g.to, following symbolic links. old describes what is there, or
@@ -205,7 +206,7 @@ func (g *getCommand) toDisk(ctx context.Context, old fs.FileInfo) error {
 	}
 	record, err := folder.ReadRecord(g.options.Records, g.to)
 	if intoDir && err == nil && record.Manifest != nil {
-		if record.Switching && g.options.Update && tapestry.GUIDFromBytes(record.Manifest) == g.guid {
+		if sum := sha256.Sum256(record.Manifest); record.Switching && g.options.Update && bytes.HasPrefix(sum[:], g.digest) {
 			// Everything is staged, so no server is needed.
 			return g.toFolder(ctx, record.Version, control.Fetched{GUID: g.guid, Size: int64(len(record.Manifest))})
 		}
@@ -226,11 +227,16 @@ func (g *getCommand) toDisk(ctx context.Context, old fs.FileInfo) error {
 		return err
 	}
 	defer f.Close()
+	if len(g.digest) > len(g.guid) {
+		if err := download.CopyVerified(io.Discard, io.NewSectionReader(f, 0, f.Size), g.digest); err != nil {
+			return err
+		}
+	}
 	manifest, err := f.Manifest()
 	if err != nil {
 		return err
 	}
-	if manifest != nil {
+	if manifest != nil && !g.raw {
 		f.Close()
 		v, err := g.fetchHints(ctx, manifest)
 		if err != nil {

@@ -9,18 +9,27 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// ParseGUID reads the name of a file: its GUID, or the whole SHA-256 of its bytes, which begins
-// with the GUID. That hash may be a plain digest, a multihash, or the CID of a raw block.
+// ParseGUID is like ParseDigest, but returns only the GUID.
 func ParseGUID(text string) (tapestry.GUID, error) {
-	s := input.Identifier(text)
-	if err := input.CheckLength(s, input.MaxBase58); err != nil {
+	digest, err := ParseDigest(text)
+	if err != nil {
 		return tapestry.GUID{}, err
 	}
+	return tapestry.GUID(digest), nil
+}
+
+// ParseDigest reads the name of a file: its GUID, or the whole SHA-256 of its bytes, which begins
+// with the GUID. That hash may be a plain digest, a multihash, or the CID of a raw block.
+func ParseDigest(text string) ([]byte, error) {
+	s := input.Identifier(text)
+	if err := input.CheckLength(s, input.MaxBase58); err != nil {
+		return nil, err
+	}
 	if g, err := tapestry.ParseID(s); err == nil {
-		return g, nil
+		return g[:], nil
 	}
 	if sum, ok := input.SHA256(s); ok {
-		return tapestry.GUID(sum[:len(tapestry.GUID{})]), nil
+		return sum[:], nil
 	}
 	if m, err := multihash.FromHexString(s); err == nil {
 		return fromMultihash(text, m)
@@ -28,9 +37,9 @@ func ParseGUID(text string) (tapestry.GUID, error) {
 	c, err := cid.Decode(s)
 	switch {
 	case err != nil:
-		return tapestry.GUID{}, fmt.Errorf("%q is neither a GUID of 40 hex digits nor a SHA-256 nor a CID", text)
+		return nil, fmt.Errorf("%q is neither a GUID of 40 hex digits nor a SHA-256 nor a CID", text)
 	case c.Type() != cid.Raw:
-		return tapestry.GUID{}, fmt.Errorf("%q is the CID of a tree of blocks: a file has the CID of its bytes, which begins with bafkrei", text)
+		return nil, fmt.Errorf("%q is the CID of a tree of blocks: a file has the CID of its bytes, which begins with bafkrei", text)
 	}
 	return fromMultihash(text, c.Hash())
 }
@@ -46,10 +55,10 @@ func ParseObject(app tapestry.AppID, text string) (tapestry.GUID, error) {
 	return tapestry.ParseGUID(text)
 }
 
-func fromMultihash(text string, m multihash.Multihash) (tapestry.GUID, error) {
+func fromMultihash(text string, m multihash.Multihash) ([]byte, error) {
 	d, err := multihash.Decode(m)
 	if err != nil || d.Code != multihash.SHA2_256 || d.Length != 32 {
-		return tapestry.GUID{}, fmt.Errorf("%q has no SHA-256, by which files are found", text)
+		return nil, fmt.Errorf("%q has no SHA-256, by which files are found", text)
 	}
-	return tapestry.GUID(d.Digest[:len(tapestry.GUID{})]), nil
+	return d.Digest, nil
 }
