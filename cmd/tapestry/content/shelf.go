@@ -155,7 +155,7 @@ func HashAll(from fs.FS) ([]Item, error) {
 // Open opens the file for reading if its size and modification time are those of the hashed file.
 // If only the time or the inode differs, the file is hashed again. Open waits for that until ctx
 // ends. The client checks the hash as well.
-func (i Item) Open(ctx context.Context) (io.ReadCloser, error) {
+func (i Item) Open(ctx context.Context) (fs.File, error) {
 	f, info, err := open(i.from, i.Name)
 	if err != nil {
 		return nil, err
@@ -311,7 +311,7 @@ func (s *Shelf) Size(g tapestry.GUID) (size int64, err error) {
 }
 
 // Open opens a file with the bytes of g for reading.
-func (s *Shelf) Open(ctx context.Context, g tapestry.GUID) (f io.ReadCloser, err error) {
+func (s *Shelf) Open(ctx context.Context, g tapestry.GUID) (f fs.File, err error) {
 	err = s.first(g, func(i Item) error {
 		f, err = i.Open(ctx)
 		return err

@@ -17,6 +17,8 @@ type HintsRequest struct {
 	Folder tapestry.GUID `json:"folder"`
 	Paths  int           `json:"paths"`           // its files and directories, including the top
 	Times  bool          `json:"times,omitempty"` // also get the modification times
+	// File means that Folder is a single file, which counts as one path.
+	File bool `json:"file,omitempty"`
 	// Perms waits for slow servers too, because the modes will open existing files.
 	Perms bool `json:"perms,omitempty"`
 }

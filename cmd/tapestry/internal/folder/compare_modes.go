@@ -79,7 +79,7 @@ func (m *modePlanner) planTopMode(o *occupant, hasOtherContent bool) {
 			delete(m.perms.withheld, "")
 		}
 	case o.mode&^mode&dirAccess != 0:
-		m.report.warn("the folder is private at its source, but %s keeps its mode, because it has other content or users", m.tree.root.Name())
+		m.report.warn("the folder is private at its source, but %s has other content or users, so it keeps its mode, and only the new entries are private", m.tree.root.Name())
 	case mode&^o.mode != 0:
 		m.report.warn("%s is stricter than its source, but keeps its mode, because it has other content or users; chmod changes it", m.tree.root.Name())
 	case m.options.Update:

@@ -140,6 +140,20 @@ func modeHint(info fs.FileInfo) byte {
 	return mode
 }
 
+// FileHint returns the encoded modes for a single file, which has one hint.
+func FileHint(info fs.FileInfo) []byte { return deflateHints([]byte{modeHint(info)}) }
+
+// FileMask returns the permissions that a copy must lack, given a [FileHint]: all those of the group
+// and of others, unless they may read the source. Without a valid hint, they may not.
+func FileMask(modes []byte) fs.FileMode {
+	h, err := DecodeHints(new(Manifest), modes, nil)
+	if err != nil || len(modes) == 0 {
+		return maskable
+	}
+	read := h.Mask("") & fileAccess
+	return read | read>>1 | read>>2
+}
+
 // DecodeHints decodes the hints of m, which must be in canonical order. Either part may be empty.
 func DecodeHints(m *Manifest, modes, times []byte) (*Hints, error) {
 	h := &Hints{paths: m.hintPaths()}

@@ -43,10 +43,10 @@ func (ps *permissions) mask(p string) fs.FileMode {
 	return mask
 }
 
-// withhold protects new content in the directory o, if that stays open to users whom some server
-// keeps out.
+// withhold protects new content in the directory o, if that may stay open to users whom some server
+// keeps out. The top does so if it has other uses.
 func (ps *permissions) withhold(o *occupant) {
-	if search := o.mode & ps.hints.Mask(o.path) & 0o011; search != 0 && ps.hints.Disputed(o.path) {
+	if search := o.mode & ps.hints.Mask(o.path) & 0o011; search != 0 && (o.path == "" || ps.hints.Disputed(o.path)) {
 		ps.withheld[o.path] = search | search<<1 | search<<2
 	}
 }

@@ -112,3 +112,23 @@ func TestPermsWarnsOfSilentServers(t *testing.T) {
 		t.Errorf("the warnings are %q", got)
 	}
 }
+
+func TestPrivateFolderInSharedDirectory(t *testing.T) {
+	setUmask(t, 0o022)
+	r := &replica{t, build(t, "mine", "1", "d", "/"), Options{Update: true, Perms: true, Umask: 0o022, Records: t.TempDir()}}
+	chmodAll(t, r.dir, map[string]fs.FileMode{".": 0o755})
+	for _, data := range []string{"secret", "secrets"} {
+		src := build(t, "f", data, "d/f", data+"d", "new/f", "secret 3")
+		chmodAll(t, src, map[string]fs.FileMode{".": 0o700})
+		crashes(func() bool { wantHidden(t, r.dir); return false }, func() { r.get(src) })
+		r.wantModes(map[string]fs.FileMode{".": 0o755, "mine": 0o644, "f": 0o600, "d/f": 0o600, "new/f": 0o600})
+	}
+}
+
+func TestUnknownFileIsPrivate(t *testing.T) {
+	for _, hint := range [][]byte{nil, []byte("invalid")} {
+		if mask := FileMask(hint); mask != 0o077 {
+			t.Errorf("FileMask(%q) = %o", hint, mask)
+		}
+	}
+}

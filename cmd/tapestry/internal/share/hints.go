@@ -24,14 +24,16 @@ const (
 	hintsApp tapestry.AppID = "folder/hints"
 	// wantTimes is the flag of a request for modification times.
 	wantTimes = 1
+	// wantFile is the flag of a request for the mode of a single file.
+	wantFile = 2
 	// hintSilence is how long a server of hints may be silent.
 	hintSilence = 15 * time.Second
 	// hintIdle is how long a client may neither send nor read.
 	hintIdle = time.Minute
 )
 
-// A hintServer sends the hints that the function returns for a folder.
-type hintServer func(tapestry.GUID) control.Hints
+// A hintServer sends the hints that the function returns.
+type hintServer func(context.Context, control.HintsRequest) control.Hints
 
 // Deliver implements tapestry.Handler. The protocol has no messages.
 func (hintServer) Deliver(context.Context, tapestry.Message) ([]byte, error) {
@@ -41,19 +43,19 @@ func (hintServer) Deliver(context.Context, tapestry.Message) ([]byte, error) {
 // Stream implements tapestry.StreamHandler.
 func (lookup hintServer) Stream(ctx context.Context, g tapestry.GUID, stream network.Stream) {
 	defer context.AfterFunc(ctx, func() { stream.Reset() })()
-	if lookup.respond(g, idleStream{stream, hintIdle, new(atomic.Int64)}) != nil {
+	if lookup.respond(ctx, g, idleStream{stream, hintIdle, new(atomic.Int64)}) != nil {
 		stream.Reset()
 		return
 	}
 	stream.Close()
 }
 
-func (lookup hintServer) respond(g tapestry.GUID, client io.ReadWriter) error {
+func (lookup hintServer) respond(ctx context.Context, g tapestry.GUID, client io.ReadWriter) error {
 	var flags [1]byte
 	if _, err := io.ReadFull(client, flags[:]); err != nil {
 		return err
 	}
-	h := lookup(g)
+	h := lookup(ctx, control.HintsRequest{Folder: g, File: flags[0]&wantFile != 0})
 	if flags[0]&wantTimes == 0 {
 		h.Times = nil
 	}
@@ -73,10 +75,26 @@ func (s *Service) Hints(ctx context.Context, q control.HintsRequest) (control.Hi
 	if q.Paths < 1 || q.Paths > folder.MaxEntries+1 {
 		return control.Hints{}, &control.Error{Code: control.BadRequest, Message: fmt.Sprintf("a folder cannot have %d paths", q.Paths)}
 	}
-	if own := s.shares.versionOf(q.Folder); own.Origin == originScan {
-		return own.Hints, nil
+	if own := s.localHints(ctx, q); own.Modes != nil && (q.File || s.shares.versionOf(q.Folder).Origin == originScan) {
+		return own, nil
 	}
 	return fetchHints(ctx, q, &s.downloads.history, s.hintServers, s.askHints)
+}
+
+// localHints returns the hints that this node has. Those of a file come from its present mode.
+func (s *Service) localHints(ctx context.Context, q control.HintsRequest) (h control.Hints) {
+	if !q.File {
+		return s.hintsOf(q.Folder)
+	}
+	f, err := s.index.Open(ctx, q.Folder)
+	if err != nil {
+		return h
+	}
+	defer f.Close()
+	if info, err := f.Stat(); err == nil {
+		h.Modes = folder.FileHint(info)
+	}
+	return h
 }
 
 // hintServers yields the last known servers of a folder, which have usually just sent its manifest,
@@ -131,7 +149,7 @@ func (s *Service) hintServers(ctx context.Context, g tapestry.GUID) iter.Seq2[ta
 // askHints is a hintClient. A server of a release without hints counts as one that has none.
 func (s *Service) askHints(ctx context.Context, q control.HintsRequest, server tapestry.Replica, received *atomic.Int64) (control.Hints, error) {
 	if server.ID == s.node.ID() {
-		return s.hintsOf(q.Folder), nil
+		return s.localHints(ctx, q), nil
 	}
 	h, err := s.askRemote(ctx, q, server, received)
 	if errors.Is(err, tapestry.ErrNoHandler) || errors.Is(err, errNoHandler) {
@@ -161,6 +179,9 @@ func requestHints(server io.ReadWriter, q control.HintsRequest) (h control.Hints
 	var flags byte
 	if q.Times {
 		flags = wantTimes
+	}
+	if q.File {
+		flags |= wantFile
 	}
 	if _, err := server.Write([]byte{flags}); err != nil {
 		return h, err

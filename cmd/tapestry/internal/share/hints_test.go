@@ -58,7 +58,7 @@ func TestRaceHints(t *testing.T) {
 		}
 		client, server := net.Pipe()
 		context.AfterFunc(ctx, func() { client.Close() })
-		go hintServer(func(tapestry.GUID) control.Hints { return has[r.Zone] }).respond(q.Folder, trickle{server, ctx, pauses[r.Zone]})
+		go hintServer(func(context.Context, control.HintsRequest) control.Hints { return has[r.Zone] }).respond(ctx, q.Folder, trickle{server, ctx, pauses[r.Zone]})
 		return requestHints(idleStream{client, hintSilence, received}, q)
 	}
 	for _, c := range []struct {

@@ -68,7 +68,7 @@ func Open(ctx context.Context, cfg Config) (*Service, error) {
 	s.node.Handle(transfer.CrowdApp, limitedServer{&s.downloads.crowd, cfg.Limits})
 	s.node.Handle(transfer.App, limitedServer{transfer.Server{Store: watchedStore{s}}, cfg.Limits})
 	s.node.Handle(content.App, limitedServer{watchedServer{server, s.suspect}, cfg.Limits})
-	s.node.Handle(hintsApp, limitedServer{hintServer(s.hintsOf), cfg.Limits})
+	s.node.Handle(hintsApp, limitedServer{hintServer(s.localHints), cfg.Limits})
 	s.serveDeltas()
 	if err := s.restoreIndex(job.Deferrable(ctx)); err != nil {
 		return nil, err
