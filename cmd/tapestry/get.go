@@ -320,7 +320,7 @@ func (g *getCommand) publishFile(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	a, err := client.Publish(g.bar.Watch(ctx), control.PublishRequest{Paths: []string{path}})
+	a, err := client.Publish(g.bar.Watch(ctx), control.PublishRequest{Paths: []string{path}, Include: map[int][]string{0: {"*"}}})
 	if err == nil && len(a.Failed) > 0 {
 		err = errors.New(a.Failed[0].Reason)
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 
@@ -12,11 +13,13 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 func (c *cli) publish() *cobra.Command {
 	many := bulkOptions{verb: "published", do: (*control.Client).PublishObjects}
+	var exclude, include []string
 	cmd := &cobra.Command{
 		Use:   "publish FILE…",
 		Short: "Publish files, directories, or another application's objects",
@@ -25,7 +28,8 @@ SHA-256. The daemon serves files in place, across restarts, and withdraws them w
 changed or missing. Publishing is idempotent.
 
 Unreadable files are reported and skipped. Symbolic links inside directories and daemon state
-directories are skipped too.
+directories are skipped too. If entries may hold secrets, they are listed as by "tapestry share",
+and nothing changes. Name them with --exclude or --include, each time.
 
 --from and --app publish another local application's objects. The list may have sha256sum
 output, blank lines and # comments. IPFS clients find the objects of "--app providers"; for
@@ -40,13 +44,9 @@ Kubo, use "tapestry daemon --ipfs".`,
 			if many.from != "" {
 				return many.run(c, cmd)
 			}
-			var q control.PublishRequest
-			for _, a := range args {
-				path, err := control.ParsePath(a)
-				if err != nil {
-					return cmdline.Usage(err)
-				}
-				q.Paths = append(q.Paths, path)
+			q, err := publishRequest(args, exclude, include)
+			if err != nil {
+				return cmdline.Usage(err)
 			}
 			client, err := c.client(cmd, 0)
 			if err != nil {
@@ -61,6 +61,9 @@ Kubo, use "tapestry daemon --ipfs".`,
 			if err := c.Print(a, func(w io.Writer) { publishTable(w, a) }); err != nil {
 				return err
 			}
+			if !c.JSON {
+				c.printSkipped(a.Skipped)
+			}
 			c.notePending(a.Pending)
 			if len(a.Failed) > 0 {
 				first := a.Failed[0]
@@ -70,7 +73,34 @@ Kubo, use "tapestry daemon --ipfs".`,
 		},
 	}
 	many.flags(cmd)
+	cmd.Flags().StringArrayVar(&exclude, "exclude", nil, "leave out and withdraw names that match this pattern, or paths if it has a slash; repeatable")
+	cmd.Flags().StringArrayVar(&include, "include", nil, "publish what matches this pattern although it may hold secrets; repeatable")
+	cmd.MarkFlagsMutuallyExclusive("from", "exclude")
 	return cmd
+}
+
+func publishRequest(args, exclude, include []string) (control.PublishRequest, error) {
+	q := control.PublishRequest{Exclude: map[int][]string{}, Include: map[int][]string{}}
+	for i, arg := range args {
+		path, err := control.ParsePath(arg)
+		if err != nil {
+			return q, err
+		}
+		q.Paths = append(q.Paths, path)
+		if len(exclude)+len(include) == 0 {
+			continue
+		}
+		if info, err := os.Stat(path); err == nil && !info.IsDir() {
+			path = filepath.Dir(path)
+		}
+		if q.Exclude[i], err = folder.ResolvePatterns(path, exclude); err != nil {
+			return q, err
+		}
+		if q.Include[i], err = folder.ResolvePatterns(path, include); err != nil {
+			return q, err
+		}
+	}
+	return q, nil
 }
 
 func (c *cli) notePending(pending bool) {

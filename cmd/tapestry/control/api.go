@@ -43,12 +43,16 @@ type API interface {
 // PublishRequest asks to publish files, and all regular files under directories.
 type PublishRequest struct {
 	Paths []string `json:"paths"` // absolute paths
+	// Exclude and Include have patterns as in ShareRequest, by index in Paths.
+	Exclude, Include map[int][]string
+	Credentials      []string // as in ShareRequest
 }
 
 // PublishReply lists the files that were published and those that failed.
 type PublishReply struct {
-	Placed []Object  `json:"placed"`
-	Failed []Failure `json:"failed"`
+	Placed  []Object  `json:"placed"`
+	Failed  []Failure `json:"failed"`
+	Skipped []Skipped `json:"skipped,omitempty"`
 	// Pending means that the daemon has not joined yet, and announces the objects when it has.
 	Pending bool `json:"pending,omitempty"`
 }

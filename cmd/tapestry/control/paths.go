@@ -125,13 +125,15 @@ func decodePath(path, url string) (string, error) {
 // publishRequest is the JSON form of PublishRequest. JSON strings must be valid UTF-8, but file
 // names can contain arbitrary bytes.
 type publishRequest struct {
-	Paths []string       `json:"paths"`
-	Bytes map[int][]byte `json:"bytes,omitempty"` // raw paths that are not valid UTF-8, by index in Paths
+	Paths   []string         `json:"paths"`
+	Bytes   map[int][]byte   `json:"bytes,omitempty"` // raw paths that are not valid UTF-8, by index in Paths
+	Exclude map[int][]string `json:"exclude,omitempty"`
+	Include map[int][]string `json:"include,omitempty"`
 }
 
 // MarshalJSON encodes the paths losslessly.
 func (q PublishRequest) MarshalJSON() ([]byte, error) {
-	sent := publishRequest{Paths: q.Paths}
+	sent := publishRequest{Paths: q.Paths, Exclude: q.Exclude, Include: q.Include}
 	for i, path := range q.Paths {
 		if !utf8.ValidString(path) {
 			if sent.Bytes == nil {
@@ -149,7 +151,7 @@ func (q *PublishRequest) UnmarshalJSON(b []byte) error {
 	if err := json.Unmarshal(b, &sent); err != nil {
 		return err
 	}
-	q.Paths = sent.Paths
+	*q = PublishRequest{Paths: sent.Paths, Exclude: sent.Exclude, Include: sent.Include}
 	for i, path := range sent.Bytes { // unordered: the indexes are distinct
 		if i >= 0 && i < len(q.Paths) {
 			q.Paths[i] = string(path)

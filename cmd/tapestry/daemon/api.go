@@ -15,6 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/share"
 	"github.com/tapestry-dolr/tapestry/internal/service/providers"
 	"github.com/tapestry-dolr/tapestry/internal/service/stack"
+	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
 // api implements the control API. The operations on files are those of the share.Service.
@@ -35,9 +36,32 @@ func (d *Daemon) api() *api { return &api{d.files, d} }
 
 // Share publishes a folder, and reports whether the overlay is open to everybody.
 func (a *api) Share(ctx context.Context, q control.ShareRequest) (control.ShareReply, error) {
+	q.Credentials = a.credentials()
 	reply, err := a.Service.Share(ctx, q)
 	reply.Open = len(a.d.Access().By) == 0
 	return reply, err
+}
+
+// Publish publishes files.
+func (a *api) Publish(ctx context.Context, q control.PublishRequest) (control.PublishReply, error) {
+	q.Credentials = a.credentials()
+	return a.Service.Publish(ctx, q)
+}
+
+// credentials lists the files that hold the daemon's secrets. Some may be empty or missing.
+func (a *api) credentials() []string {
+	cfg := a.d.cfg
+	if s := a.d.settings.Load(); s != nil {
+		cfg = s.plan.cfg
+	}
+	files := []string{state.SecretPath(cfg.State), cfg.SecretFile, cfg.JoinFile, cfg.SwarmKeyFile, cfg.HTTPTokenFile, cfg.IPFSAuthFile}
+	if cfg.IsFromFile("join") {
+		files = append(files, cfg.File)
+	}
+	for _, r := range cfg.MirrorRegistries { // unordered: the files are a set
+		files = append(files, cmp.Or(r.Key, r.Cert))
+	}
+	return files
 }
 
 // PublishObjects publishes objects that are not files. The node journals them and republishes them

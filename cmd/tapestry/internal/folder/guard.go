@@ -36,12 +36,16 @@ func (g *guard) protects(dir string) string {
 	case err != nil: // Then it cannot be emptied either.
 	case os.SameFile(info, g.state), g.holdsKey(dir):
 		return "a state directory"
-	case os.SameFile(info, g.homeOf(ownerOf(info))), g.isLocalHome(dir):
+	case g.isHome(dir, info):
 		return "a home directory"
 	case info.Name() == "lost+found" && !ownerOf(info).isUser():
 		return "a part of the file system"
 	}
 	return ""
+}
+
+func (g *guard) isHome(dir string, info fs.FileInfo) bool {
+	return os.SameFile(info, g.homeOf(ownerOf(info))) || g.isLocalHome(dir)
 }
 
 func (g *guard) holdsKey(dir string) bool { return g.isStateDir != nil && g.isStateDir(dir) }

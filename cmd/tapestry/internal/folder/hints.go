@@ -143,8 +143,8 @@ func modeHint(info fs.FileInfo) byte {
 // FileHint returns the encoded modes for a single file, which has one hint.
 func FileHint(info fs.FileInfo) []byte { return deflateHints([]byte{modeHint(info)}) }
 
-// FileMask returns the permissions that a copy must lack, given a [FileHint]: all those of the group
-// and of others, unless they may read the source. Without a valid hint, they may not.
+// FileMask returns the permissions that a copy must lack, given a [FileHint]: all those of the
+// group and of others, unless they may read the source. Without a valid hint, they may not.
 func FileMask(modes []byte) fs.FileMode {
 	h, err := DecodeHints(new(Manifest), modes, nil)
 	if err != nil || len(modes) == 0 {

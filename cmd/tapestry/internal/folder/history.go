@@ -40,7 +40,7 @@ func (h history) resembles(entries []*Entry) bool {
 	return 2*recurring > files
 }
 
-// recurrence counts the non-empty files of h, and those that recur in entries, by path or by content.
+// recurrence counts the non-empty files of h, and those whose path or content is in entries.
 func (h history) recurrence(entries []*Entry) (files, recurring int) {
 	contents := make(map[[32]byte]bool)
 	for _, e := range entries {

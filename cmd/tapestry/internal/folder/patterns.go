@@ -7,8 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/localpath"
 )
 
 // A pattern matches its glob, and the name or path that it spells, such as "pages/[id]".
@@ -69,7 +67,7 @@ func ResolvePatterns(dir string, texts []string) ([]string, error) {
 }
 
 // pathsIn takes p for a path of this host, and returns its paths in top: as it is spelled, and with
-// its parents resolved. One that begins with ".." may lie behind a link, so it is also made absolute.
+// its parents resolved. A path outside top may lie behind a link, so it is made absolute.
 func (p pattern) pathsIn(top string) (paths []string) {
 	name := p.text
 	if home, err := os.UserHomeDir(); err == nil && strings.HasPrefix(name, "~/") { // as in --exclude=~/x
@@ -79,8 +77,7 @@ func (p pattern) pathsIn(top string) (paths []string) {
 	if err != nil || !p.anchored {
 		return nil
 	}
-	if localpath.Within(name, top) {
-		rel, _ := relative(top, name)
+	if rel, inside := relative(top, name); inside {
 		paths = append(paths, filepath.ToSlash(rel))
 	} else if strings.HasPrefix(p.literal, "../") || strings.HasPrefix(p.literal, "~/") {
 		paths = append(paths, rootless(name))

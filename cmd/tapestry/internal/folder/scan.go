@@ -17,6 +17,9 @@ type Scanner struct {
 	// Exclude holds patterns with *, ? and [], as in a shell. One without a slash matches a name at
 	// any depth, and one with a slash matches the path from the top. A trailing slash is ignored.
 	Exclude []string
+	// Screen, if not nil, finds the sensitive entries, except in those that Include matches.
+	Screen  *Screen
+	Include []string // like Exclude; "." is only the top itself
 	// FollowLinks replaces the symbolic links that leave the tree with their targets.
 	FollowLinks bool
 	// SkipDir, if not nil, returns a reason to leave out a directory and its content, or "". The
@@ -36,6 +39,7 @@ type Listing struct {
 	*Manifest
 	Skipped      []Skipped // excluded entries, special files and the temporary files of a [Target]
 	Unreadable   []Skipped // including links that cannot be followed
+	Sensitive    []Skipped // see Scanner.Screen
 	OutsideLinks []string  // the listed links that leave the tree
 	Followed     []string  // the links that are listed as their targets
 
@@ -72,6 +76,10 @@ func (c Scanner) Scan(ctx context.Context, dir string) (Listing, error) {
 	if err != nil {
 		return Listing{}, err
 	}
+	include, err := ParsePatterns(c.Include)
+	if err != nil {
+		return Listing{}, err
+	}
 	top, err := filepath.EvalSymlinks(dir)
 	if err == nil {
 		top, err = filepath.Abs(top)
@@ -83,10 +91,13 @@ func (c Scanner) Scan(ctx context.Context, dir string) (Listing, error) {
 	if err != nil {
 		return Listing{}, err
 	}
-	s := scan{Scanner: c, Listing: Listing{Manifest: new(Manifest)}, top: top, patterns: patterns, size: len(header)}
+	s := scan{Scanner: c, Listing: Listing{Manifest: new(Manifest)}, top: top, patterns: patterns, include: include, size: len(header)}
 	s.absolute = slices.DeleteFunc(slices.Clone(patterns), func(p pattern) bool { return !isRooted(p.text) || !strings.Contains(p.literal, "/") })
 	s.Entries = slices.Grow(s.Entries, c.Expected)
 	s.known = slices.Grow(s.known, c.Expected)
+	if info, err := os.Stat(top); err == nil && s.isSensitive(position{path: ".", osPath: top}, info) {
+		return s.Listing, nil
+	}
 	err = s.walk(ctx, position{osPath: top, base: top}, children)
 	return s.Listing, err
 }
@@ -97,6 +108,7 @@ type scan struct {
 	Listing
 	top      string
 	patterns Patterns
+	include  Patterns
 	absolute Patterns // those that may be paths of this host, behind a link
 	count    tally
 	size     int // of the encoding
@@ -177,16 +189,19 @@ func (s *scan) add(ctx context.Context, at position, d fs.DirEntry) error {
 	if err := checkPath(at.path); err != nil {
 		return fmt.Errorf("%q: %w", at.path, err)
 	}
-	switch {
-	case d.IsDir():
-		return s.addDir(ctx, at)
-	case !d.Type().IsRegular():
+	if d.Type()&fs.ModeSymlink != 0 && !d.IsDir() {
 		return s.addLink(ctx, at)
 	}
 	info, err := d.Info()
 	if err != nil {
 		s.AddUnreadable(at.path, err)
 		return nil
+	}
+	if s.isSensitive(at, info) {
+		return nil
+	}
+	if d.IsDir() {
+		return s.addDir(ctx, at)
 	}
 	e := Entry{Path: at.path, Kind: File, Size: info.Size(), Executable: executable(info)}
 	if s.Known == nil {
@@ -197,6 +212,23 @@ func (s *scan) add(ctx context.Context, at position, d fs.DirEntry) error {
 		s.known = append(s.known, hintOf(e.Path, info))
 	}
 	return s.list(e)
+}
+
+// isSensitive reports whether the screen rejects an entry, and if so records it.
+func (s *scan) isSensitive(at position, info fs.FileInfo) bool {
+	if s.Screen == nil {
+		return false
+	}
+	target := at.path
+	if len(at.via) > 0 {
+		target, _ = relative(s.top, at.osPath)
+	}
+	reason := s.Screen.Reason(at.osPath, info, at.path, filepath.ToSlash(target))
+	if reason == "" || s.include.Covers(at.path) {
+		return false
+	}
+	s.Sensitive = append(s.Sensitive, Skipped{at.path, reason})
+	return true
 }
 
 func (s *scan) addDir(ctx context.Context, at position) error {

@@ -1,84 +1,136 @@
 package share
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/localpath"
 )
 
-// collect hashes the files at paths, recursing into directories but skipping daemon state
-// directories. It follows a symbolic link only if it is one of paths. Unreadable files, and paths
-// in which everything was skipped, are listed in failed. It returns an error if none of the paths
-// is usable.
-func (s *Service) collect(ctx context.Context, disk fs.StatFS, paths []string, cache hashCache) (items []content.Item, failed []control.Failure, err error) {
-	roots := make([]string, len(paths))
-	for i, path := range paths {
-		roots[i] = walkRoot(path)
-	}
-	unusable := 0
-	files := s.newProgressFS(ctx, disk, roots)
-	fail := func(name string, err error) {
-		failed = append(failed, control.Failure{Path: name, Reason: err.Error()})
-	}
-	for i, path := range paths {
+// A collection is what a publish request finds at its paths.
+type collection struct {
+	items     []content.Item
+	failed    []control.Failure // unreadable files, and paths in which everything was skipped
+	skipped   []control.Skipped
+	sensitive []folder.Skipped
+	excluded  map[string]bool
+
+	screen *folder.Screen
+	files  []string // to hash
+	size   int64    // of files
+}
+
+// collect hashes the files at the paths of q, recursing into directories but skipping daemon state
+// directories. It follows a symbolic link only if it is one of the paths. It returns an error if
+// none of them is usable, or if an entry is sensitive.
+func (s *Service) collect(ctx context.Context, disk fs.StatFS, q control.PublishRequest, cache hashCache) (*collection, error) {
+	c := &collection{screen: folder.NewScreen(q.Credentials), excluded: map[string]bool{}}
+	for i, path := range q.Paths {
 		if err := s.publishable(path); err != nil {
-			unusable++
-			fail(path, err)
-			continue
-		}
-		before := len(items) + len(failed)
-		skipped := false
-		stopped := filepath.WalkDir(roots[i], func(name string, entry fs.DirEntry, err error) error {
-			if ctx.Err() != nil {
-				return ctx.Err()
-			}
-			switch {
-			case err != nil: // record the failure below; WalkDir continues with the entries it could read
-			case entry.IsDir() && s.cfg.IsStateDir(name):
-				skipped = true
-				return fs.SkipDir
-			case entry.IsDir():
-				return nil
-			case !entry.Type().IsRegular() && name != roots[i]:
-				skipped = true
-				return nil
-			default:
-				var item content.Item
-				item, err = cache.hash(files, name)
-				if err == nil {
-					items = append(items, item)
-					return nil
-				}
-				if ctx.Err() != nil {
-					return ctx.Err()
-				}
-			}
-			if name == roots[i] {
-				name = path
-				unusable++
-			}
-			fail(name, err)
-			return nil
-		})
-		if stopped != nil {
-			return nil, nil, fmt.Errorf("reading %s: %w", path, stopped)
-		}
-		if skipped && len(items)+len(failed) == before {
-			unusable++
-			fail(path, fmt.Errorf("%s: nothing to publish: symbolic links, special files and state directories in a directory are skipped", path))
+			c.fail(path, err)
+		} else if err := s.walk(ctx, c, path, q.Exclude[i], q.Include[i]); err != nil {
+			return c, fmt.Errorf("reading %s: %w", path, err)
 		}
 	}
-	if unusable == len(paths) && len(items) == 0 && unusable > 0 {
-		return nil, nil, &control.Error{Code: control.BadRequest, Message: failed[0].Reason}
+	if err := sensitiveError(c.sensitive); err != nil {
+		return c, err
 	}
-	return items, failed, nil
+	files := newProgressFS(ctx, disk)
+	files.done.Total = c.size
+	for _, name := range c.files {
+		item, err := cache.hash(files, name)
+		switch {
+		case ctx.Err() != nil:
+			return c, fmt.Errorf("reading %s: %w", name, ctx.Err())
+		case err != nil:
+			c.fail(name, err)
+		default:
+			c.items = append(c.items, item)
+		}
+	}
+	isUsable := func(path string) bool {
+		return !slices.ContainsFunc(c.failed, func(f control.Failure) bool { return f.Path == path })
+	}
+	if len(c.items) == 0 && len(c.failed) > 0 && !slices.ContainsFunc(q.Paths, isUsable) {
+		return c, &control.Error{Code: control.BadRequest, Message: c.failed[0].Reason}
+	}
+	return c, nil
+}
+
+func (c *collection) fail(name string, err error) {
+	c.failed = append(c.failed, control.Failure{Path: name, Reason: err.Error()})
+}
+
+// walk adds the entries at and below path to c. It hashes nothing.
+func (s *Service) walk(ctx context.Context, c *collection, path string, excludeTexts, includeTexts []string) error {
+	exclude, excludeErr := folder.ParsePatterns(excludeTexts)
+	include, includeErr := folder.ParsePatterns(includeTexts)
+	if err := cmp.Or(excludeErr, includeErr); err != nil {
+		return err
+	}
+	root := walkRoot(path)
+	found, skipped := len(c.files)+len(c.failed), len(c.skipped)
+	err := filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
+		rel, _ := filepath.Rel(root, name)
+		rel = filepath.ToSlash(rel)
+		subject, stat := rel, os.Lstat
+		if name == root {
+			name, stat = path, os.Stat
+		}
+		var info fs.FileInfo
+		if err == nil {
+			info, err = stat(name)
+		}
+		if err != nil { // WalkDir continues with the entries that it could read.
+			c.fail(name, err)
+			return ctx.Err()
+		}
+		if rel == "." && !info.IsDir() {
+			subject = filepath.Base(name)
+		}
+		pattern, reason := exclude.Match(subject), c.screen.Reason(name, info, rel)
+		switch {
+		case pattern != "" && subject != ".":
+			c.excluded[filepath.Clean(name)] = true
+			c.skipped = append(c.skipped, control.Skipped{Path: name, Reason: "excluded by " + pattern})
+		case info.IsDir() && s.cfg.IsStateDir(name):
+			c.skipped = append(c.skipped, control.Skipped{Path: name, Reason: "it is the state directory of a daemon"})
+		case !info.IsDir() && !info.Mode().IsRegular() && rel != ".":
+			c.skipped = append(c.skipped, control.Skipped{Path: name, Reason: "not a regular file"})
+		case reason != "" && !include.Covers(subject):
+			c.sensitive = append(c.sensitive, folder.Skipped{Path: name, Reason: reason})
+		case info.IsDir():
+			return ctx.Err()
+		default:
+			c.files = append(c.files, name)
+			c.size += info.Size()
+		}
+		if entry.IsDir() {
+			return fs.SkipDir
+		}
+		return ctx.Err()
+	})
+	if len(c.skipped) > skipped && len(c.files)+len(c.failed) == found && !c.excluded[filepath.Clean(path)] {
+		c.fail(path, fmt.Errorf("%s: nothing to publish: symbolic links, special files, state directories and excluded entries are skipped", path))
+	}
+	return err
+}
+
+// excludes reports whether the request has excluded the file name, or a directory above it.
+func (c *collection) excludes(name string) bool {
+	for !c.excluded[name] && name != filepath.Dir(name) {
+		name = filepath.Dir(name)
+	}
+	return c.excluded[name]
 }
 
 // walkRoot returns the root for which filepath.WalkDir enters path, even if that is a symbolic link
@@ -149,37 +201,8 @@ type progressFS struct {
 	buf    [32 << 10]byte
 }
 
-func (s *Service) newProgressFS(ctx context.Context, disk fs.StatFS, paths []string) *progressFS {
-	r := &progressFS{StatFS: disk, ctx: ctx, report: control.Watched(ctx), done: control.Progress{Stage: "reading", Bytes: true}}
-	if r.report != nil {
-		r.done.Total = s.sizeOf(ctx, paths)
-	}
-	return r
-}
-
-// sizeOf returns the total size of the files that collect will read.
-func (s *Service) sizeOf(ctx context.Context, paths []string) (bytes int64) {
-	for _, path := range paths {
-		if info, err := os.Stat(path); err == nil && !info.IsDir() { // Stat follows a link given as the path; WalkDir does not
-			bytes += info.Size()
-			continue
-		}
-		_ = filepath.WalkDir(path, func(name string, entry fs.DirEntry, err error) error {
-			switch {
-			case ctx.Err() != nil:
-				return ctx.Err()
-			case err != nil: // collect reports the error
-			case entry.IsDir() && s.cfg.IsStateDir(name):
-				return fs.SkipDir
-			case entry.Type().IsRegular():
-				if info, err := entry.Info(); err == nil {
-					bytes += info.Size()
-				}
-			}
-			return nil
-		})
-	}
-	return bytes
+func newProgressFS(ctx context.Context, disk fs.StatFS) *progressFS {
+	return &progressFS{StatFS: disk, ctx: ctx, report: control.Watched(ctx), done: control.Progress{Stage: "reading", Bytes: true}}
 }
 
 // Open implements fs.FS.

@@ -17,7 +17,8 @@ import (
 // collect calls Service.collect without a hash cache or state directories.
 func collect(ctx context.Context, disk fs.StatFS, paths []string) ([]content.Item, []control.Failure, error) {
 	s := Service{cfg: Config{IsStateDir: func(string) bool { return false }}}
-	return s.collect(ctx, disk, paths, hashCache{})
+	c, err := s.collect(ctx, disk, control.PublishRequest{Paths: paths}, hashCache{})
+	return c.items, c.failed, err
 }
 
 // faultyFS is a file system whose files are unreadable, vanish, or grow during a read, depending on
@@ -79,7 +80,7 @@ func TestCollectSkipsUnreadableFiles(t *testing.T) {
 			t.Errorf("%+v", f)
 		}
 	}
-	if !slices.Equal(good, []string{"a", "z"}) || !slices.Equal(bad, []string{"link", "gone", "growing", "secret", "nosuch"}) {
+	if !slices.Equal(good, []string{"a", "z"}) || !slices.Equal(bad, []string{"link", "nosuch", "gone", "growing", "secret"}) {
 		t.Errorf("collected %v, failed %v", good, bad)
 	}
 	if _, _, err := collect(t.Context(), faultyFS{}, []string{dangling, filepath.Join(dir, "secret")}); control.CodeOf(err) != control.BadRequest {

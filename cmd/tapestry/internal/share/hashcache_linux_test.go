@@ -101,7 +101,7 @@ func TestInodeIsTakenBeforeHashing(t *testing.T) {
 	f := newFileFixture(t)
 	want := f.renew("a", "old")
 	disk := lazyFS{opened: func() { f.renew("a", "new") }}
-	item, err := hashCache{}.hash(f.s.newProgressFS(t.Context(), disk, nil), filepath.Join(f.dir, "a"))
+	item, err := hashCache{}.hash(newProgressFS(t.Context(), disk), filepath.Join(f.dir, "a"))
 	f.must(err)
 	if got := item.Inode(); got != want {
 		t.Errorf("got inode %v, want %v", got, want)

@@ -20,14 +20,16 @@ import (
 // Publish hashes the files, persists their records, adds them to the file index and publishes them.
 // Files that fail to publish are removed from the index again. Unreadable files do not prevent the
 // others from being published. Unchanged files are not hashed again. What was published from the
-// same paths is forgotten if it has been replaced or deleted, and suspended if it is unreadable.
+// same paths is forgotten if it has been replaced, deleted or excluded, and suspended if it is
+// unreadable.
 func (s *Service) Publish(ctx context.Context, q control.PublishRequest) (control.PublishReply, error) {
 	return s.publishPaths(ctx, q, readMountTable())
 }
 
 func (s *Service) publishPaths(ctx context.Context, q control.PublishRequest, mountTable string) (control.PublishReply, error) {
 	known := listing(s.index.Items())
-	items, unread, err := s.collect(ctx, osFS{}, q.Paths, hashCache{known})
+	found, err := s.collect(ctx, osFS{}, q, hashCache{known})
+	items := found.items
 	old := listing(displaced(known, q.Paths, items))
 	// This runs after the lock is released, and also if none of the paths exists any more.
 	defer s.reconcile(ctx, distinctGUIDs(old))
@@ -38,7 +40,8 @@ func (s *Service) publishPaths(ctx context.Context, q control.PublishRequest, mo
 	if err != nil {
 		return reply, err
 	}
-	reply.Failed = append(reply.Failed, unread...)
+	reply.Failed = append(reply.Failed, found.failed...)
+	reply.Skipped = found.skipped
 	if len(items) == 0 { // A directory without files may be a disk that is not mounted.
 		return reply, nil
 	}
@@ -50,7 +53,7 @@ func (s *Service) publishPaths(ctx context.Context, q control.PublishRequest, mo
 		s.cfg.Log.Warn("could not record the mount points of published files", "error", err)
 	}
 	isObsolete := func(f sharedFile) bool {
-		return current[f.path] || (isDeleted(f.path) && !s.isUnplugged(ctx, f.path, mountTable))
+		return current[f.path] || found.excludes(f.path) || (isDeleted(f.path) && !s.isUnplugged(ctx, f.path, mountTable))
 	}
 	if err := s.withdrawFormer(ctx, s.unneeded(s.itemsOf(old.files(), isObsolete))); err != nil {
 		s.cfg.Log.Warn("could not withdraw the former versions of published files; will retry", "error", err)

@@ -31,6 +31,7 @@ type shareRecord struct {
 	Shared   time.Time `json:"shared"`
 
 	Exclude     []string `json:"exclude,omitempty"`
+	Include     []string `json:"include,omitempty"`
 	FollowLinks bool     `json:"follow_links,omitempty"`
 	// Omitted lists the paths that the last scan has left out although Exclude does not match them.
 	// Like the excluded ones, they may have no copy elsewhere.

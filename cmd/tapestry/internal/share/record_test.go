@@ -63,8 +63,8 @@ func (f *fileFixture) moveState() {
 
 func TestShareOfReleaseIsMigrated(t *testing.T) {
 	f := newFileFixture(t)
-	f.fill("a", "dir/.env")
-	manifest := f.shareAll(1, ".env")
+	f.fill("a", "dir/cfg")
+	manifest := f.shareAll(1, "cfg")
 	// Release 0.3.0 stores the same, except for the record. The time does not depend on clock ticks.
 	f.must(f.s.store.shares.Delete(t.Context(), shareKey(f.dir)))
 	stored := f.s.indexedAt(f.s.store.manifestPath(f.dir))[0]
@@ -75,8 +75,8 @@ func TestShareOfReleaseIsMigrated(t *testing.T) {
 		f.want(manifest, "a")
 		f.wantHealth("served", 0)
 	}
-	f.want(f.shareAll(2), "a", "dir/.env")
-	f.shareAll(1, ".env")
+	f.want(f.shareAll(2), "a", "dir/cfg")
+	f.shareAll(1, "cfg")
 	f.shareAll(1)
 	f.want(manifest, "a")
 }
@@ -102,8 +102,8 @@ func TestShareInterruptedAtEveryWrite(t *testing.T) {
 	for _, limit := range []int{0, maxAnnounced} {
 		for writes, left := 0, -1; left < 0; writes++ {
 			f.dir = t.TempDir()
-			f.fill("common", "old", ".env")
-			f.shareAll(limit, ".env")
+			f.fill("common", "old", "cfg")
+			f.shareAll(limit, "cfg")
 			f.fill("new")
 			left = writes
 			f.s.store = newStore(dyingStore{f.s.cfg.Datastore, &left}, "main", f.state)
@@ -118,7 +118,7 @@ func TestShareInterruptedAtEveryWrite(t *testing.T) {
 				t.Fatalf("after %d writes, the folder is not published with hints", writes)
 			}
 			manifest := f.shareAll(limit, "old", "new")
-			f.wantServed(false, ".env", "old", "new")
+			f.wantServed(false, "cfg", "old", "new")
 			f.wantHealth("served", 0)
 			_, err := f.s.Unpublish(t.Context(), control.UnpublishRequest{GUIDs: []tapestry.GUID{guidOf(manifest)}})
 			f.must(err)
@@ -130,11 +130,11 @@ func TestShareInterruptedAtEveryWrite(t *testing.T) {
 // A request must not undo an exclusion that was added while it read its files.
 func TestOvertakenShareIsRepeated(t *testing.T) {
 	f := newFileFixture(t)
-	f.fill("a", ".env")
+	f.fill("a", "cfg")
 	manifest := ""
 	ctx := control.WithProgress(t.Context(), func(control.Progress) {
 		if manifest == "" {
-			manifest = f.shareAll(maxAnnounced, ".env")
+			manifest = f.shareAll(maxAnnounced, "cfg")
 		}
 	})
 	_, err := f.s.Share(ctx, control.ShareRequest{Dir: f.dir})
@@ -242,8 +242,8 @@ func TestUnreadableFilesAreNamedOrSkipped(t *testing.T) {
 
 func TestShareOvertakenByUnpublishKeepsItsOptions(t *testing.T) {
 	f := newFileFixture(t)
-	f.fill("a", ".env")
-	manifest := f.shareAll(maxAnnounced, ".env")
+	f.fill("a", "cfg")
+	manifest := f.shareAll(maxAnnounced, "cfg")
 	unpublish := sync.OnceFunc(func() {
 		_, err := f.s.Unpublish(t.Context(), control.UnpublishRequest{GUIDs: []tapestry.GUID{guidOf(manifest)}})
 		f.must(err)
@@ -256,11 +256,11 @@ func TestShareOvertakenByUnpublishKeepsItsOptions(t *testing.T) {
 
 func TestExclusionAfterManifestIsLost(t *testing.T) {
 	f := newFileFixture(t)
-	f.fill("a", ".env")
+	f.fill("a", "cfg")
 	f.shareAll(maxAnnounced)
 	f.must(os.Truncate(f.s.store.manifestPath(f.dir), 0))
 	f.restart()
-	f.want(f.shareAll(maxAnnounced, ".env"), "a")
+	f.want(f.shareAll(maxAnnounced, "cfg"), "a")
 }
 
 func TestFolderIsWithdrawnWithItsLastFile(t *testing.T) {
@@ -284,4 +284,23 @@ func TestEmptiedDirectoryIsNoMountPoint(t *testing.T) {
 			t.Errorf("last changed %v before it was shared: %v", age, err)
 		}
 	}
+}
+
+// Release 0.10.0 has shared secrets without asking. Such a folder opens whole, but needs a choice
+// for its next version.
+func TestShareWithSecretOpensWhole(t *testing.T) {
+	f := newFileFixture(t)
+	f.fill("a", ".env")
+	_, err := f.s.Share(t.Context(), control.ShareRequest{Dir: f.dir, Include: []string{".env"}})
+	f.must(err)
+	manifest := f.storedManifest()
+	record := f.s.shares.all()[0].shareRecord
+	record.Include = nil
+	f.must(f.s.store.writeShare(t.Context(), record))
+	f.restart()
+	if _, err := f.s.Share(t.Context(), control.ShareRequest{Dir: f.dir}); control.CodeOf(err) != control.BadRequest {
+		t.Errorf("Share = %v, want a refusal", err)
+	}
+	f.want(manifest, "a", ".env")
+	f.want(f.shareAll(maxAnnounced, ".env"), "a")
 }

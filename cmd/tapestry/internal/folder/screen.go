@@ -1,0 +1,81 @@
+package folder
+
+import (
+	"bytes"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+const (
+	// A file from tapestry admit --new-key is an Ed25519 key in libp2p's encoding.
+	keySize   = 68
+	keyPrefix = "\x08\x01\x12\x40"
+	// maxCredential bounds the files that are compared with credentials, in bytes.
+	maxCredential = 1 << 20
+)
+
+// A Screen recognizes the entries that probably hold secrets, and are shared only on request.
+type Screen struct {
+	guard       *guard
+	home        fs.FileInfo // of this process, or nil
+	credentials [][]byte
+}
+
+// NewScreen returns a Screen that also recognizes the given files, and their copies.
+func NewScreen(credentials []string) *Screen {
+	s := &Screen{guard: newGuard(Options{})}
+	if home, err := os.UserHomeDir(); err == nil {
+		s.home, _ = os.Stat(home)
+	}
+	for _, name := range credentials {
+		if info, err := os.Stat(name); err == nil && info.Mode().IsRegular() && info.Size() > 0 && info.Size() <= maxCredential {
+			data, _ := os.ReadFile(name) // What cannot be read cannot be served either.
+			s.credentials = append(s.credentials, data)
+		}
+	}
+	return s
+}
+
+// Reason returns why the entry at osPath is sensitive, or "". paths are its slash-separated paths
+// from the directory that the user has named. They are "." for what the user has named itself.
+func (s *Screen) Reason(osPath string, info fs.FileInfo, paths ...string) string {
+	switch {
+	case info.IsDir() && (os.SameFile(info, s.home) || s.guard.isHome(osPath, info)):
+		return "a home directory"
+	case info.Mode().IsRegular() && s.isCredential(osPath, info.Size()):
+		return "a key, token or secret of tapestry"
+	case slices.ContainsFunc(paths, isEnvFile):
+		return "an environment file"
+	case info.Mode()&fileAccess == 0 && slices.ContainsFunc(paths, isHidden):
+		return "hidden, and only its owner may read it"
+	case slices.ContainsFunc(paths, func(p string) bool { return filepath.Base(p) == ".ssh" }): // also without modes
+		return "a directory of SSH keys"
+	}
+	return ""
+}
+
+func (s *Screen) isCredential(name string, size int64) bool {
+	if size != keySize && !slices.ContainsFunc(s.credentials, func(c []byte) bool { return int64(len(c)) == size }) {
+		return false
+	}
+	data, err := os.ReadFile(name)
+	isKey := size == keySize && bytes.HasPrefix(data, []byte(keyPrefix))
+	return err == nil && (isKey || slices.ContainsFunc(s.credentials, func(c []byte) bool { return bytes.Equal(c, data) }))
+}
+
+func isEnvFile(p string) bool {
+	_, name := split(p)
+	if suffix, ok := strings.CutPrefix(name, ".env."); ok {
+		return !slices.Contains([]string{"example", "sample", "template", "dist"}, suffix)
+	}
+	return name == ".env" || name == "tapestry.env"
+}
+
+func isHidden(p string) bool {
+	return slices.ContainsFunc(strings.Split(p, "/"), func(name string) bool {
+		return strings.HasPrefix(name, ".") && name != "." && name != ".."
+	})
+}
