@@ -2,8 +2,10 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -11,11 +13,11 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"sync"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
@@ -40,10 +42,12 @@ type getCommand struct {
 	cmd           *cobra.Command
 	to            string
 	share, dryRun bool
+	raw           bool
 	exclude       []string
 	options       folder.Options
 
 	guid   tapestry.GUID
+	digest []byte // as much of the SHA-256 as the user has given
 	daemon *control.Client
 	getter *download.Getter
 	bar    *termui.Bar
@@ -60,12 +64,13 @@ PATH already has is reused.
 A file replaces PATH only when complete. If PATH is a directory, the file is put there, named by
 its GUID.
 
-A folder is restored in PATH. Extra files are kept and reported, private files stay private, and
-a failed entry does not stop the others. Without PATH, a pipe gets only the folder's manifest.
+A folder requires PATH, and is restored there. Extra files are kept and reported, and a failed
+entry does not stop the others. Files and folders that are private at their source stay private.
 
 --update replaces and deletes the files of an earlier get, once all new content has arrived. If
 one was edited, nothing changes; --force overwrites it, or keeps it if the folder no longer has
-it. An update does not read files whose inode, size and times are unchanged; --checksum does.
+it. A version that has no file in common with the copy needs --delete. An update does not read
+files whose inode, size and times are unchanged; --checksum does.
 
 --update --delete makes any directory exactly equal to the folder. It overwrites your edits and
 deletes all extra files, so try --dry-run first. It spares state directories and the homes of
@@ -90,6 +95,7 @@ repeated. --timeout limits only the time without data.`,
 	g.cmd.Flags().StringArrayVar(&g.exclude, "exclude", nil, "neither write nor delete names that match this pattern, or paths if it has a slash; repeatable")
 	g.cmd.Flags().BoolVar(&g.options.Checksum, "checksum", false, "with --update, also read the files that seem unchanged")
 	g.cmd.Flags().BoolVar(&g.options.Perms, "perms", false, "give existing entries the source's permissions for group and others, adding only what the umask allows")
+	g.cmd.Flags().BoolVar(&g.raw, "raw", false, "write a folder's manifest instead of its files")
 	g.cmd.Flags().BoolVar(&g.dryRun, "dry-run", false, "only list what would change")
 	g.cmd.Flags().BoolVar(&g.options.Times, "times", false, "restore the modification times of a folder's files")
 	return g.cmd
@@ -99,7 +105,11 @@ func (g *getCommand) run(name string) (err error) {
 	if g.JSON && g.to == "" {
 		return cmdline.Usage(errors.New("--json requires -o FILE, because the file's content would go to standard output"))
 	}
-	if g.guid, err = content.ParseGUID(name); err != nil {
+	if g.digest, err = content.ParseDigest(name); err != nil {
+		return cmdline.Usage(err)
+	}
+	g.guid = tapestry.GUID(g.digest)
+	if g.exclude, err = folder.ResolvePatterns(g.to, g.exclude); err != nil {
 		return cmdline.Usage(err)
 	}
 	if err := g.options.Exclude.Add(g.exclude); err != nil {
@@ -111,6 +121,8 @@ func (g *getCommand) run(name string) (err error) {
 	switch {
 	case g.options.Delete && !g.options.Update:
 		return cmdline.Usage(errors.New("--delete requires --update"))
+	case g.folderOnly() && g.raw:
+		return cmdline.Usage(errors.New("--raw cannot be combined with --update, --dry-run, --exclude, --perms or --times"))
 	case g.folderOnly() && (inOrder || isNoDirectory):
 		return cmdline.Usage(errors.New("--update, --dry-run, --exclude, --perms and --times require -o with a directory"))
 	case inOrder && g.share:
@@ -159,31 +171,25 @@ func (g *getCommand) toStream(ctx context.Context) error {
 	}
 	defer body.Close()
 	g.bar.Clear() // The output may be the terminal that shows the bar.
+	in := bufio.NewReader(body)
+	start, err := in.Peek(len(folder.Magic) + 1)
+	if err != nil && err != io.EOF {
+		return err
+	}
+	if download.BeginsManifest(start) && !g.raw {
+		return cmdline.Usage(fmt.Errorf("the object is a folder; download it with: tapestry get %s -o DIR%s", g.guid, stateFlag(g.cmd)))
+	}
 	if g.to == "" {
-		return g.toStdout(bufio.NewReader(body))
+		return download.CopyVerified(g.Out, in, g.digest)
 	}
 	f, err := os.OpenFile(g.to, os.O_WRONLY, 0)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(download.CopyVerified(f, body, g.guid), f.Close()); err != nil {
+	if err := errors.Join(download.CopyVerified(f, in, g.digest), f.Close()); err != nil {
 		return err
 	}
 	return g.printFile(g.to, got)
-}
-
-// toStdout writes the object to standard output, but not a folder's manifest to a terminal.
-func (g *getCommand) toStdout(body *bufio.Reader) error {
-	if f, ok := g.Out.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
-		start, err := body.Peek(len(folder.Magic) + 1)
-		if err != nil && err != io.EOF {
-			return err
-		}
-		if download.BeginsManifest(start) {
-			return cmdline.Usage(fmt.Errorf("the object is a folder; download it with: tapestry get %s -o DIR%s", g.guid, stateFlag(g.cmd)))
-		}
-	}
-	return download.CopyVerified(g.Out, body, g.guid)
 }
 
 // toDisk writes a file or folder to g.to, following symbolic links. old describes what is there, or
@@ -196,12 +202,13 @@ func (g *getCommand) toDisk(ctx context.Context, old fs.FileInfo) error {
 		path = localpath.Join(g.to, g.guid.String())
 	}
 	to := download.Destination{Name: filepath.Base(path), Old: old, FolderOnly: g.folderOnly()}
+	to.Mask = sync.OnceValue(func() fs.FileMode { return g.fileMask(ctx) })
 	to.Basis = func(tapestry.GUID) (delta.Basis, error) {
 		return delta.FileBasis(os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0))
 	}
 	record, err := folder.ReadRecord(g.options.Records, g.to)
 	if intoDir && err == nil && record.Manifest != nil {
-		if record.Switching && g.options.Update && tapestry.GUIDFromBytes(record.Manifest) == g.guid {
+		if sum := sha256.Sum256(record.Manifest); record.Switching && g.options.Update && bytes.HasPrefix(sum[:], g.digest) {
 			// Everything is staged, so no server is needed.
 			return g.toFolder(ctx, record.Version, control.Fetched{GUID: g.guid, Size: int64(len(record.Manifest))})
 		}
@@ -222,11 +229,16 @@ func (g *getCommand) toDisk(ctx context.Context, old fs.FileInfo) error {
 		return err
 	}
 	defer f.Close()
+	if len(g.digest) > len(g.guid) {
+		if err := download.CopyVerified(io.Discard, io.NewSectionReader(f, 0, f.Size), g.digest); err != nil {
+			return err
+		}
+	}
 	manifest, err := f.Manifest()
 	if err != nil {
 		return err
 	}
-	if manifest != nil {
+	if manifest != nil && !g.raw {
 		f.Close()
 		v, err := g.fetchHints(ctx, manifest)
 		if err != nil {
@@ -246,6 +258,16 @@ func (g *getCommand) toDisk(ctx context.Context, old fs.FileInfo) error {
 		}
 	}
 	return g.printFile(shown, f.Fetched)
+}
+
+// fileMask returns the permissions that a copy of the file must lack.
+func (g *getCommand) fileMask(ctx context.Context) fs.FileMode {
+	hints, _ := g.daemon.Hints(ctx, control.HintsRequest{Folder: g.guid, Paths: 1, File: true})
+	if hints.Modes == nil && !g.JSON {
+		g.bar.Clear()
+		fmt.Fprintln(g.Err, "No server has reported who may read the file, so only you may. Releases up to 0.10.0 do not report it.")
+	}
+	return folder.FileMask(hints.Modes)
 }
 
 // parentDir returns the directory of path without symbolic links, and creates it on request.
@@ -298,7 +320,7 @@ func (g *getCommand) publishFile(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	a, err := client.Publish(g.bar.Watch(ctx), control.PublishRequest{Paths: []string{path}})
+	a, err := client.Publish(g.bar.Watch(ctx), control.PublishRequest{Paths: []string{path}, Include: map[int][]string{0: {"*"}}})
 	if err == nil && len(a.Failed) > 0 {
 		err = errors.New(a.Failed[0].Reason)
 	}

@@ -34,15 +34,20 @@ func (h history) hasContent(o *occupant) bool {
 	return slices.ContainsFunc(former, o.equals)
 }
 
-// resembles reports whether most non-empty files of h recur in entries, by path or by content.
+// resembles reports whether most non-empty files of h recur in entries.
 func (h history) resembles(entries []*Entry) bool {
+	files, recurring := h.recurrence(entries)
+	return 2*recurring > files
+}
+
+// recurrence counts the non-empty files of h, and those whose path or content is in entries.
+func (h history) recurrence(entries []*Entry) (files, recurring int) {
 	contents := make(map[[32]byte]bool)
 	for _, e := range entries {
 		if e.hasData() {
 			contents[e.SHA256] = true
 		}
 	}
-	var files, recurring int
 	var counted, matched string // the latest paths, so that each counts once
 	for _, e := range h {
 		if !e.hasData() {
@@ -58,7 +63,24 @@ func (h history) resembles(entries []*Entry) bool {
 			recurring++
 		}
 	}
-	return 2*recurring > files
+	return files, recurring
+}
+
+// sharesAny reports whether a non-empty file of h recurs in entries, or a link or non-empty file of
+// entries takes the place of something in h. Directories and empty files prove no relation.
+func (h history) sharesAny(entries []*Entry) bool {
+	wasFile := func(p string) bool {
+		former, _ := h.at(p)
+		return len(former) > 0
+	}
+	replaces := func(e *Entry) bool {
+		return (e.hasData() || e.Kind == Link) && (h.hasPath(e.Path) || topMatch(e.Path, wasFile) != "")
+	}
+	if slices.ContainsFunc(entries, replaces) {
+		return true
+	}
+	_, recurring := h.recurrence(entries)
+	return recurring > 0
 }
 
 // without splits off the entries at or below the excluded paths. Their parent directories stay.

@@ -15,7 +15,8 @@ type recorder struct {
 	update   bool // Options.Update
 	required bool // the restore fails without a record
 
-	record *Record // nil if none can be kept
+	record    *Record // nil if none can be kept
+	unrelated bool    // the version has nothing in common with the record; set by selectHistory
 }
 
 // load reads the record of dir from the directory store.
@@ -68,6 +69,7 @@ func (rec *recorder) selectHistory(selected *selection) (h, excluded history, dr
 	h, excluded = h.without(selected.excludes)
 	// An update says that the version belongs to a folder in the directory, but not to which.
 	unambiguous := rec.update && !r.Mixed && !dropped
+	rec.unrelated = !same && !h.sharesAny(selected.entries) && !excluded.sharesAny(selected.excluded)
 	sameFolder := same || unambiguous || h.resembles(selected.entries)
 	if sameFolder || (rec.update && rec.overlapsOnly(h, selected.entries)) {
 		return h, excluded, dropped

@@ -14,9 +14,12 @@ import (
 
 // A Scanner lists directory trees.
 type Scanner struct {
-	// Exclude holds patterns for [path.Match]. A pattern without a slash matches a name at any
-	// depth, and one with a slash matches the path from the top. A trailing slash is ignored.
+	// Exclude holds patterns with *, ? and [], as in a shell. One without a slash matches a name at
+	// any depth, and one with a slash matches the path from the top. A trailing slash is ignored.
 	Exclude []string
+	// Screen, if not nil, finds the sensitive entries, except in those that Include matches.
+	Screen  *Screen
+	Include []string // like Exclude; "." is only the top itself
 	// FollowLinks replaces the symbolic links that leave the tree with their targets.
 	FollowLinks bool
 	// SkipDir, if not nil, returns a reason to leave out a directory and its content, or "". The
@@ -36,6 +39,7 @@ type Listing struct {
 	*Manifest
 	Skipped      []Skipped // excluded entries, special files and the temporary files of a [Target]
 	Unreadable   []Skipped // including links that cannot be followed
+	Sensitive    []Skipped // see Scanner.Screen
 	OutsideLinks []string  // the listed links that leave the tree
 	Followed     []string  // the links that are listed as their targets
 
@@ -68,7 +72,11 @@ func (l *Listing) AddUnreadable(p string, err error) {
 // Scan lists dir, which may itself be a symbolic link. It reads no files, and stops as soon as the
 // tree exceeds a limit.
 func (c Scanner) Scan(ctx context.Context, dir string) (Listing, error) {
-	patterns, err := parsePatterns(c.Exclude)
+	patterns, err := ParsePatterns(c.Exclude)
+	if err != nil {
+		return Listing{}, err
+	}
+	include, err := ParsePatterns(c.Include)
 	if err != nil {
 		return Listing{}, err
 	}
@@ -83,9 +91,13 @@ func (c Scanner) Scan(ctx context.Context, dir string) (Listing, error) {
 	if err != nil {
 		return Listing{}, err
 	}
-	s := scan{Scanner: c, Listing: Listing{Manifest: new(Manifest)}, top: top, patterns: patterns, size: len(header)}
+	s := scan{Scanner: c, Listing: Listing{Manifest: new(Manifest)}, top: top, patterns: patterns, include: include, size: len(header)}
+	s.absolute = slices.DeleteFunc(slices.Clone(patterns), func(p pattern) bool { return !isRooted(p.text) || !strings.Contains(p.literal, "/") })
 	s.Entries = slices.Grow(s.Entries, c.Expected)
 	s.known = slices.Grow(s.known, c.Expected)
+	if info, err := os.Stat(top); err == nil && s.isSensitive(position{path: ".", osPath: top}, info) {
+		return s.Listing, nil
+	}
 	err = s.walk(ctx, position{osPath: top, base: top}, children)
 	return s.Listing, err
 }
@@ -95,7 +107,9 @@ type scan struct {
 	Scanner
 	Listing
 	top      string
-	patterns patterns
+	patterns Patterns
+	include  Patterns
+	absolute Patterns // those that may be paths of this host, behind a link
 	count    tally
 	size     int // of the encoding
 	line     []byte
@@ -164,6 +178,10 @@ func (s *scan) add(ctx context.Context, at position, d fs.DirEntry) error {
 		s.Skipped = append(s.Skipped, Skipped{at.path, reason})
 		return nil
 	}
+	if len(at.via) > 0 && s.absolute.Covers(rootless(at.osPath)) {
+		s.omit(at.path, "its target is excluded")
+		return nil
+	}
 	if reason := s.unlistableType(at, d); reason != "" {
 		s.omit(at.path, reason)
 		return nil
@@ -171,16 +189,19 @@ func (s *scan) add(ctx context.Context, at position, d fs.DirEntry) error {
 	if err := checkPath(at.path); err != nil {
 		return fmt.Errorf("%q: %w", at.path, err)
 	}
-	switch {
-	case d.IsDir():
-		return s.addDir(ctx, at)
-	case !d.Type().IsRegular():
+	if d.Type()&fs.ModeSymlink != 0 && !d.IsDir() {
 		return s.addLink(ctx, at)
 	}
 	info, err := d.Info()
 	if err != nil {
 		s.AddUnreadable(at.path, err)
 		return nil
+	}
+	if s.isSensitive(at, info) {
+		return nil
+	}
+	if d.IsDir() {
+		return s.addDir(ctx, at)
 	}
 	e := Entry{Path: at.path, Kind: File, Size: info.Size(), Executable: executable(info)}
 	if s.Known == nil {
@@ -191,6 +212,23 @@ func (s *scan) add(ctx context.Context, at position, d fs.DirEntry) error {
 		s.known = append(s.known, hintOf(e.Path, info))
 	}
 	return s.list(e)
+}
+
+// isSensitive reports whether the screen rejects an entry, and if so records it.
+func (s *scan) isSensitive(at position, info fs.FileInfo) bool {
+	if s.Screen == nil {
+		return false
+	}
+	target := at.path
+	if len(at.via) > 0 {
+		target, _ = relative(s.top, at.osPath)
+	}
+	reason := s.Screen.Reason(at.osPath, info, at.path, filepath.ToSlash(target))
+	if reason == "" || s.include.Covers(at.path) {
+		return false
+	}
+	s.Sensitive = append(s.Sensitive, Skipped{at.path, reason})
+	return true
 }
 
 func (s *scan) addDir(ctx context.Context, at position) error {
@@ -213,7 +251,7 @@ func (s *scan) excluded(p string) string {
 	if reserved(name) {
 		return "an unfinished download"
 	}
-	if text := s.patterns.match(p); text != "" {
+	if text := s.patterns.Match(p); text != "" {
 		return "excluded by " + text
 	}
 	return ""
