@@ -22,7 +22,7 @@ var (
 // nil for any other line.
 func checksumGUID(line []byte) []byte {
 	for _, format := range []*regexp.Regexp{plainChecksum, taggedChecksum} {
-		if m := format.FindSubmatch(line); m != nil {
+		if m := format.FindSubmatch(line); m != nil && bytes.IndexByte(line, 0) < 0 {
 			return m[1][:2*len(tapestry.GUID{})]
 		}
 	}
