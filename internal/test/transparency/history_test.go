@@ -39,7 +39,7 @@ type history struct {
 	rng     *rand.Rand
 	peers   string // near, far or slow
 	scheme  string // of the credentials
-	marked  bool   // company is a private origin, as the guide demands for passwords
+	marked  bool   // company is a private origin, as the guide demands if it does not ask for passwords
 	origins *origins
 	direct  *listener
 	net     *p2ptest.Net
@@ -63,6 +63,7 @@ func play(t *testing.T, seed uint64) outcome {
 	h.marked = h.scheme == "Basic" && (h.origins.refusal != 401 || rng.IntN(2) == 0)
 	t.Logf("peers are %s; %s credentials; anonymous clients get %d; marked: %t", h.peers, h.scheme, h.origins.refusal, h.marked)
 	h.drawFiles()
+	h.origins.indexes = drawIndexes(rand.New(rand.NewPCG(seed, 148)))
 	h.startMirrors()
 	events := []func(){
 		h.one, h.one, h.one, h.repeat, h.repeat, h.crowd, h.customers, h.rollOut, h.rollOut, h.change, h.change,
@@ -79,6 +80,9 @@ func play(t *testing.T, seed uint64) outcome {
 			h.mirrors = h.mirrors[:hosts-1]
 		}
 		pick(rng, events...)()
+	}
+	for range 3 {
+		h.installWithPip()
 	}
 	h.checkCredentials()
 	return h.outcome
@@ -132,6 +136,16 @@ func (h *history) startMirrors() {
 	transport := &http.Transport{DialContext: h.origins.dialer(serve(t, h.origins.handler(true))), DisableCompression: true}
 	transport.DialTLSContext = transport.DialContext
 	t.Cleanup(transport.CloseIdleConnections)
+	var marked []string
+	if h.marked {
+		marked = append(marked, company)
+	}
+	for _, x := range h.origins.indexes {
+		t.Logf("%+v", *x)
+		if x.Marked {
+			marked = append(marked, x.host())
+		}
+	}
 	var seeds []peer.AddrInfo
 	for i := range hosts {
 		p := h.net.Host(tapestry.HostOptions(tapestry.DefaultMaxLinks))
@@ -140,10 +154,10 @@ func (h *history) startMirrors() {
 			t.Fatal(err)
 		}
 		seeds = append(seeds, *host.InfoFromHost(p))
-		cfg := mirror.Config{Node: node, Host: p, Folder: t.TempDir(), Transport: transport, Private: true, Origins: []string{company, public, "docker.io"}}
+		cfg := mirror.Config{Node: node, Host: p, Folder: t.TempDir(), Transport: transport, Private: true, Origins: []string{company, public, "docker.io", "*" + indexDomain}}
 		// Release 0.8.0 neither has nor needs the field.
-		if field := reflect.ValueOf(&cfg).Elem().FieldByName("PrivateOrigins"); field.IsValid() && h.marked {
-			field.Set(reflect.ValueOf([]string{company}))
+		if field := reflect.ValueOf(&cfg).Elem().FieldByName("PrivateOrigins"); field.IsValid() {
+			field.Set(reflect.ValueOf(marked))
 		}
 		m, err := mirror.New(cfg)
 		if err != nil {

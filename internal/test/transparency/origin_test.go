@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-// The servers. Only company has accounts.
+// The servers, besides the indexes of pip_test.go. Only company has accounts.
 const (
 	company = "company.example"
 	public  = "public.example"
@@ -69,7 +69,8 @@ const (
 
 // origins are all servers.
 type origins struct {
-	files []*file
+	files   []*file
+	indexes []*index
 	// refusal is the status of company for a client without an account. With 200, it gets a copy of
 	// its own.
 	refusal int
@@ -119,6 +120,10 @@ func (o *origins) dialer(l *listener) func(ctx context.Context, _, _ string) (ne
 // outages.
 func (o *origins) handler(viaMirror bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.Host, indexDomain) {
+			o.serveIndex(w, r, viaMirror)
+			return
+		}
 		states, outage := o.snapshot()
 		if account := accountOf(r.Header); account != "" {
 			o.update(func() { o.seen[access{r.Host, account, viaMirror}] = true })
