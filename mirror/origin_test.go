@@ -123,7 +123,7 @@ func TestStoredResponseBeatsClientTimeout(t *testing.T) {
 		}
 		for _, most := range []time.Duration{9 * time.Second, 0} { // the second time it is known that the hub is silent
 			began := time.Now()
-			checkBody(t, "while the hub is silent", all[0].get("/hf/team/model/resolve/main/config.json"), []byte("{}"))
+			checkBody(t, "while the hub is silent", all[0].get("/hf/team/model/resolve/main/config.json", "User-Agent", "unknown/None; hf_hub/1.32.0"), []byte("{}"))
 			if took := time.Since(began); took > most {
 				t.Errorf("it took %v", took)
 			}

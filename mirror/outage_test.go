@@ -51,6 +51,7 @@ func TestOutageServesWhatWasPulled(t *testing.T) {
 					mustPull(t, "before", containerdAlice, all[0], "private/app", "latest", secret)
 					origin.set(func() { origin.outage = outage.respond })
 					restart(0)
+					hasWaited := map[int]bool{}
 					check := func(p puller, m int, repo, ref string, want image, works bool) {
 						t.Helper()
 						what, began := fmt.Sprintf("%+v on machine %d", p, m), time.Now()
@@ -60,7 +61,11 @@ func TestOutageServesWhatWasPulled(t *testing.T) {
 							}
 							return
 						}
-						if mustPull(t, what, p, all[m], repo, ref, want); time.Since(began) >= 5*time.Second {
+						limit := 5 * time.Second
+						if outage.name == "hangs" && !hasWaited[m] { // It might only be slow. containerd waits 30 s.
+							limit, hasWaited[m] = 27*time.Second, true
+						}
+						if mustPull(t, what, p, all[m], repo, ref, want); time.Since(began) >= limit {
 							t.Errorf("%s: %s:%s took %v", what, repo, ref, time.Since(began))
 						}
 					}
@@ -113,7 +118,7 @@ func TestOutageGrantsNothingNew(t *testing.T) {
 	})
 }
 
-func TestOutageReportsMissingTagQuickly(t *testing.T) {
+func TestOutageReportsMissingTagInTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
@@ -121,7 +126,7 @@ func TestOutageReportsMissingTagQuickly(t *testing.T) {
 		containerd.pull(m, "team/app", "missing")
 		origin.set(func() { origin.outage = outages[len(outages)-1].respond })
 		began := time.Now()
-		if w := m.request("/v2/"+fakeHost+"/team/app/manifests/missing", ""); w.Code != http.StatusNotFound || time.Since(began) > 5*time.Second {
+		if w := m.request("/v2/"+fakeHost+"/team/app/manifests/missing", ""); w.Code != http.StatusNotFound || time.Since(began) > 27*time.Second {
 			t.Errorf("status %d after %v", w.Code, time.Since(began))
 		}
 	})
@@ -134,7 +139,7 @@ func TestSlowOriginUpdatesStoredTag(t *testing.T) {
 		old, m := origin.push("team/app", layer(1, 1000)), mirrors(t, 1, origin, false)[0]
 		mustPull(t, "at first", containerd, m, "team/app", "latest", old)
 		moved := origin.push("team/app", layer(2, 1000))
-		origin.set(func() { origin.tagDelay = 20 * time.Second })
+		origin.set(func() { origin.tagDelay = 28 * time.Second })
 		mustPull(t, "before the origin responds", containerd, m, "team/app", "latest", old)
 		time.Sleep(21 * time.Second)
 		mustPull(t, "afterwards", containerd, m, "team/app", "latest", moved)

@@ -40,7 +40,7 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	access := gate.Access{
 		Host: from.Host, Scope: from.Scheme + "://" + from.Host + from.EscapedPath(), Secret: from.RawQuery, // it may be a signature
-		Client: origin.Credential{Authorization: r.Header.Get("Authorization")},
+		Client: origin.Credential{Authorization: r.Header.Get("Authorization")}, UserAgent: r.UserAgent(),
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Docker-Content-Digest", "sha256:"+d.String())

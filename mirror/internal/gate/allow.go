@@ -80,7 +80,7 @@ func (r *request) allowWithConsent(ctx context.Context, consent *Consent, c cand
 	if c.exposed || r.covers(c.Record, consent.Credential) || coversPending() {
 		return consent, true
 	}
-	checked, allowed, err := r.startCheck().await(ctx, grace, func() bool { return r.allowInOutage(ctx, c) })
+	checked, allowed, err := r.startCheck().await(ctx, r.gate.staleAfter(r.Access), func() bool { return r.allowInOutage(ctx, c) })
 	switch {
 	case allowed || err != nil:
 		return nil, allowed

@@ -85,6 +85,7 @@ type Gate struct {
 	opened    chan struct{} // closed when Cache is set
 	secret    string        // selects samples
 	staleLog  origin.LimitedLog
+	silence   origin.Silence
 
 	principals lru.Cache[principalKey, provenance.Principal]
 	public     *recent.Map[publicKey, time.Time] // when an anonymous request succeeded
@@ -136,7 +137,8 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 		paused:      recent.NewMap[pauseKey, struct{}](maxEntries, classifyPause),
 		confirmed:   recent.NewMap[contentKey, bool](maxEntries, classifyPause),
 		noHead:      recent.NewMap[string, struct{}](maxEntries, hintTTL),
-		stale:       recent.NewMap[seriesKey, struct{}](maxEntries, grace),
+		stale:       recent.NewMap[seriesKey, struct{}](maxEntries, origin.MinWait),
+		silence:     origin.NewSilence(),
 		announced:   recent.NewMap[blobs.Digest, struct{}](maxDigests, time.Hour),
 		extended:    recent.NewMap[contentKey, Consent](maxDigests, partTTL),
 		named:       recent.NewMap[contentKey, time.Time](maxEntries, partTTL),
@@ -232,6 +234,8 @@ func matchesHost(patterns []string, host string) bool {
 // Access says who wants to read in which part of an origin.
 type Access struct {
 	Host string
+	// UserAgent is that of the client, which determines how long it waits for the origin.
+	UserAgent string
 	// Scope names the unit of access control, such as a repository, uniquely among all origins. A
 	// refusal suspends its principal in the whole scope.
 	Scope string

@@ -10,8 +10,6 @@ import (
 )
 
 const (
-	// grace is how long a client waits for an origin if something stored can take its place.
-	grace = 3 * time.Second
 	// maxCalls is the number of calls in flight to a host above which a call is canceled when its
 	// last waiter leaves.
 	maxCalls = 256
@@ -27,8 +25,9 @@ var errClosed = errors.New("the mirror is shutting down")
 // that a slow origin still updates what is stored, unless its host has too many calls.
 type call[T any] struct {
 	began time.Time
-	// shed cancels the call if its host has too many, and reports whether it has.
-	shed func() bool
+	// abandon notes that the host is silent, cancels the call if the host has too many, and reports
+	// whether it has.
+	abandon func() bool
 
 	mu       sync.Mutex
 	waiters  int
@@ -43,7 +42,8 @@ type call[T any] struct {
 func start[T any](g *Gate, host string, size int, f func(context.Context) (T, error)) *call[T] {
 	ctx, cancel := context.WithTimeout(g.group.Context(), callTimeout)
 	c := &call[T]{began: time.Now(), waiters: 1, done: make(chan struct{})}
-	c.shed = func() bool {
+	c.abandon = func() bool {
+		g.silence.Note(host, c.began)
 		if g.calls.add(host, 0) <= maxCalls {
 			return false
 		}
@@ -53,10 +53,16 @@ func start[T any](g *Gate, host string, size int, f func(context.Context) (T, er
 	weight := 1 + size/callBytes
 	g.calls.add(host, weight)
 	started := g.group.Go(func() {
-		defer close(c.done)
-		defer cancel()
-		defer g.calls.add(host, -weight)
 		c.result, c.err = f(ctx)
+		g.calls.add(host, -weight)
+		cancel()
+		c.mu.Lock() // so that no waiter notes a silence after its end
+		defer c.mu.Unlock()
+		g.silence.End(host, c.err)
+		if errors.Is(c.err, context.DeadlineExceeded) { // The host accepts no connection.
+			g.silence.Note(host, c.began)
+		}
+		close(c.done)
 	})
 	if !started {
 		g.calls.add(host, -weight)
@@ -84,8 +90,13 @@ func (c *call[T]) leave() {
 	defer c.mu.Unlock()
 	c.waiters--
 	if c.waiters == 0 && !c.finished() {
-		c.canceled = c.shed()
+		c.canceled = c.abandon()
 	}
+}
+
+// staleAfter returns how long a client waits for an origin if something stored can take its place.
+func (g *Gate) staleAfter(a Access) time.Duration {
+	return g.silence.Wait(a.Host, a.UserAgent, time.Now())
 }
 
 // await waits for the call, and then leaves it. If the origin is unavailable or takes longer than

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 )
 
 // hang is a call to an origin that does not respond.
@@ -18,7 +19,7 @@ func hang(ctx context.Context) (struct{}, error) {
 func disconnect(t *testing.T, c *call[struct{}]) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	c.await(ctx, grace, func() bool { return false })
+	c.await(ctx, origin.MinWait, func() bool { return false })
 	synctest.Wait()
 }
 
@@ -33,7 +34,7 @@ func TestCallsWithoutClientsAreBounded(t *testing.T) {
 		{maxCalls * callBytes, 1, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g := &Gate{group: job.NewGroup()}
+			g := &Gate{group: job.NewGroup(), silence: origin.NewSilence()}
 			defer g.group.Stop()
 			running := 0
 			for range c.calls {
@@ -52,7 +53,7 @@ func TestCallsWithoutClientsAreBounded(t *testing.T) {
 
 func TestSharedCallEndsWithItsLastClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &Gate{group: job.NewGroup()}
+		g := &Gate{group: job.NewGroup(), silence: origin.NewSilence()}
 		defer g.group.Stop()
 		c := start(g, "hub", maxCalls*callBytes, hang)
 		if !c.join() {

@@ -114,7 +114,7 @@ func (g *Gate) resolve(ctx context.Context, q Query) (Result, error) {
 		stored, found = g.recall(ctx, q)
 		return found || g.needsLogin(ctx, q.Access)
 	}
-	staleAfter := grace
+	staleAfter := g.staleAfter(q.Access)
 	if g.stale.Has(q.series()) {
 		staleAfter = 0
 	}
@@ -136,7 +136,7 @@ func (g *Gate) resolve(ctx context.Context, q Query) (Result, error) {
 	case q.Series != "" && staleAfter > 0 && err == nil:
 		g.stale.Put(q.series(), struct{}{})
 	}
-	g.reportStale(q, stored, cmp.Or(err, errSlow))
+	g.reportStale(q, stored, cmp.Or(err, origin.ErrTimeout))
 	if !stored.success() {
 		return Result{}, fmt.Errorf("%w: %w", ErrStored, &origin.Error{Status: stored.Status, Header: stored.Header, Text: stored.Body})
 	}
@@ -146,8 +146,6 @@ func (g *Gate) resolve(ctx context.Context, q Query) (Result, error) {
 func (q Query) series() seriesKey {
 	return seriesKey{clientKey{q.Scope, q.Client.Fingerprint()}, q.Series}
 }
-
-var errSlow = fmt.Errorf("no response within %v", grace)
 
 func (g *Gate) reportStale(q Query, r Result, cause error) {
 	g.cfg.Stale(q.Host)

@@ -51,7 +51,7 @@ func (r *request) run(ctx context.Context, use func(b cache.Blob, direct bool) e
 	}
 	if r.Consent == nil {
 		var served bool
-		consent, handled, err := r.startCheck().await(ctx, grace, func() bool {
+		consent, handled, err := r.startCheck().await(ctx, g.staleAfter(r.Access), func() bool {
 			served = use(r.blob(nil), false) == nil
 			return served || g.needsLogin(ctx, r.Access)
 		})

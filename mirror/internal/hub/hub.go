@@ -82,7 +82,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.RawQuery != "" {
 		q.target += "?" + r.URL.RawQuery
 	}
-	q.access = gate.Access{Host: h.host, Scope: h.host + path, Own: h.own, Client: origin.Credential{Authorization: r.Header.Get("Authorization")}}
+	q.access = gate.Access{Host: h.host, Scope: h.host + path, UserAgent: r.UserAgent(), Own: h.own, Client: origin.Credential{Authorization: r.Header.Get("Authorization")}}
 	if q.resource, ok = parseResource(path, r.URL.RawQuery); ok {
 		q.access.Scope = h.host + "/" + q.resource.scope()
 		if files := (resource{kind: q.resource.kind, name: q.resource.name, verb: "resolve"}); q.resource.verb != files.verb {

@@ -83,6 +83,7 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		p.header = origin.ClientHeader(r)
 		p.access.Client, p.ownToken = credential(r)
 		p.access.Arrival = h.Gate.Origin.FromNow()
+		p.access.UserAgent = r.UserAgent()
 		p.access.Unchallenged = unchallenged(r)
 		if isDocker(r) && repo.Host != "docker.io" && !r.URL.Query().Has("ns") {
 			p.access.Client = origin.Credential{} // it is for Docker Hub, whatever the image's name says

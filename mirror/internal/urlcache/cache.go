@@ -63,10 +63,10 @@ type Cache struct {
 	changedLate *recent.Map[blobs.Digest, time.Duration]  // how long an abandoned check took to show another version
 
 	challenged              *recent.Map[challenge, struct{}]
-	silent                  *recent.Map[string, time.Time] // since when a host has answered no check
-	refusesHead, slowAtHead *recent.Map[server, struct{}]  // the latter also if it is down
-	down                    *recent.Map[string, struct{}]  // hosts whose latest check has failed
-	advised                 *recent.Map[string, struct{}]  // hosts that the log has named
+	silence                 origin.Silence
+	refusesHead, slowAtHead *recent.Map[server, struct{}] // the latter also if it is down
+	down                    *recent.Map[string, struct{}] // hosts whose latest check has failed
+	advised                 *recent.Map[string, struct{}] // hosts that the log has named
 }
 
 const maxEntries = 10_000 // of each map
@@ -78,7 +78,7 @@ func New(group *job.Group, cfg Config) *Cache {
 		headers:     recent.NewMap[blobs.Digest, representation](maxEntries, time.Hour),
 		unshared:    recent.NewMap[blobs.Digest, struct{}](maxEntries, time.Minute),
 		challenged:  recent.NewMap[challenge, struct{}](maxEntries, 24*time.Hour),
-		silent:      recent.NewMap[string, time.Time](maxEntries, time.Minute),
+		silence:     origin.NewSilence(),
 		down:        recent.NewMap[string, struct{}](maxEntries, time.Minute),
 		refusesHead: recent.NewMap[server, struct{}](maxEntries, time.Hour),
 		slowAtHead:  recent.NewMap[server, struct{}](maxEntries, time.Minute),

@@ -2,66 +2,39 @@ package urlcache
 
 import (
 	"context"
-	"errors"
 	"net/http"
-	"regexp"
 	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 )
 
-// A stored response stands in for an origin that hangs, but only shortly before the client would
-// give up, because it could pair a new index with an old one. If none can, the client decides how
-// long to wait.
-const (
-	// silenceTimeout is how long an origin may be silent. uv, cargo and Yarn give up after 30 s.
-	silenceTimeout = 25 * time.Second
-	// shortSilenceTimeout is for pip and Poetry, which give up after 15 s.
-	shortSilenceTimeout = 10 * time.Second
-	// minCheckTimeout is how long a check waits for an origin that has been silent for earlier ones.
-	minCheckTimeout = 3 * time.Second
-	// lateTimeout is how long a check may take in all once no client waits for it.
-	lateTimeout = 30 * time.Second
-)
+// lateTimeout is how long a check may take in all once no client waits for it.
+const lateTimeout = 30 * time.Second
 
-var hasShortTimeout = regexp.MustCompile(`^(pip|poetry)/`)
-
-// standInTime returns when a stored response stands in for a check that is sent at the given time.
-func (u *request) standInTime(sent time.Time) time.Time {
-	timeout := silenceTimeout
-	if hasShortTimeout.MatchString(u.UserAgent()) {
-		timeout = shortSilenceTimeout
-	}
-	since := u.arrived
-	if silent, ok := u.cache.silent.Get(u.Target.Host); ok && silent.Before(since) {
-		since = silent
-	}
+// standInDelay returns after how long a stored response stands in for a check that is sent now. If
+// none can, the client decides how long to wait.
+func (u *request) standInDelay() time.Duration {
 	// If a change has come too late for the previous client, this one waits for it, or it would
 	// never show.
 	took, _ := u.cache.changedLate.Get(u.name)
-	return sent.Add(max(since.Add(timeout).Sub(sent), minCheckTimeout, min(took+took/4, lateTimeout)))
+	return max(u.cache.silence.Wait(u.Target.Host, u.UserAgent(), u.arrived), min(took+took/4, lateTimeout))
 }
 
 // noteSilence records that the origin has not responded to a check from the given time. An origin
 // that is itself a cache may take long for a new file, so only the check of a stored one counts.
 func (u *request) noteSilence(sent time.Time) {
-	if !u.latest().hasBody() && !u.pinned().hasBody() {
-		return
+	if u.latest().hasBody() || u.pinned().hasBody() {
+		u.cache.silence.Note(u.Target.Host, sent)
 	}
-	if since, ok := u.cache.silent.Get(u.Target.Host); ok && since.Before(sent) {
-		sent = since
-	}
-	u.cache.silent.Put(u.Target.Host, sent)
 }
 
 // noteReply records whether the origin works, unless the mirror has stopped waiting for it.
 func (u *request) noteReply(r reply) {
-	gaveUp := errors.Is(r.err, origin.ErrTimeout) || errors.Is(r.err, context.DeadlineExceeded) || errors.Is(r.err, context.Canceled)
-	if gaveUp {
+	ended := u.cache.silence.End(u.Target.Host, r.err)
+	if !ended {
 		return
 	}
-	u.cache.silent.Remove(u.Target.Host)
 	concernsRequest := origin.RejectsHead(r.err) || origin.Status(r.err) == http.StatusInternalServerError
 	if origin.Unavailable(r.err) && !concernsRequest {
 		u.cache.down.Put(u.Target.Host, struct{}{})
@@ -92,7 +65,7 @@ func (u *request) startCheck() pendingCheck {
 // check asks the origin, and responds. It returns an error only if it has written nothing.
 func (u *request) check() error {
 	p := u.startCheck()
-	overdue := time.After(time.Until(u.standInTime(p.sent)))
+	overdue := time.After(u.standInDelay())
 	u.cache.changedLate.Remove(u.name)
 	standIn, backoff := u.clone(), peerBackoff
 	for {
