@@ -47,9 +47,11 @@ type Config struct {
 	MinFree Floor
 	// Origins lists the hosts that the mirror may contact, such as "docker.io" or "*.example.org". If
 	// it is empty, the mirror may contact any registry, and the hub, but serves no plain files.
+	// Clients on other machines reach a host on the loopback interface only if it is listed without a
+	// wildcard in its name, or is in Registries.
 	Origins []string
 	// PrivateOrigins lists hosts, in the form of Origins, that get the password of a request by URL
-	// although they do not ask for it with the status 401.
+	// although they do not ask for it with the status 401, or another origin has accepted it.
 	PrivateOrigins []string
 	// Hub is the URL of the model hub. A password in it is used like those in CredentialsFile.
 	Hub string
@@ -82,7 +84,8 @@ type Config struct {
 	// without a dot and names in .localhost, .local, .internal and .svc are always accepted. Refusing
 	// other names keeps web pages out, which could rebind theirs to the mirror's address.
 	Hosts []string
-	// Transport, if not nil, is used for all requests to origins. TLS settings then have no effect.
+	// Transport, if not nil, is used for all requests to origins. TLS settings then have no effect,
+	// and only names and literal addresses identify the loopback interface.
 	// Tunnels use its DialContext and Proxy, and fail unless it is an *http.Transport with the former.
 	Transport http.RoundTripper
 	// Limits, if not nil, limits the traffic with peers and the downloads from origins.

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/preheat"
 )
 
@@ -181,7 +182,7 @@ func (s *preheatServer) busy() bool {
 func (s *preheatServer) start(id string, j *preheatJob) (PreheatResult, error) {
 	lease := time.NewTimer(preheatLease)
 	started := s.m.group.Go(func() {
-		ctx, cancel := context.WithCancel(s.m.group.Context())
+		ctx, cancel := context.WithCancel(origin.AsRemote(s.m.group.Context()))
 		var run sync.WaitGroup
 		run.Go(func() {
 			j.run(ctx, "; the caller's credentials are not sent to other nodes: give this node its own with --mirror-credentials")

@@ -38,9 +38,14 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, from.Host+" is not among the mirror's origins; its operator can add it with --mirror-origin", http.StatusForbidden)
 		return
 	}
+	remote := origin.IsRemote(r)
+	if err := h.Gate.Origin.CheckLoopback(from, remote); err != nil {
+		http.Error(w, err.Error(), http.StatusForbidden)
+		return
+	}
 	access := gate.Access{
 		Host: from.Host, Scope: from.Scheme + "://" + from.Host + from.EscapedPath(), Secret: from.RawQuery, // it may be a signature
-		Client: origin.Credential{Authorization: r.Header.Get("Authorization")}, UserAgent: r.UserAgent(),
+		Client: origin.Credential{Authorization: r.Header.Get("Authorization")}, UserAgent: r.UserAgent(), Remote: remote,
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Docker-Content-Digest", "sha256:"+d.String())

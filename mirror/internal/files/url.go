@@ -42,11 +42,15 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		advice := gate.Unlisted(target.Host)
 		if h.Proxy {
 			advice += ", or the client can put it into no_proxy"
-		} else if urlcache.MayBeForOther(r) {
-			advice += ", and if the password is for it, also with --mirror-private-origin " + target.Host
 		}
 		refusals.Warnw("refusing a request", "reason", advice) // apt and gem show no body.
 		http.Error(w, advice, http.StatusForbidden)
+		return
+	}
+	remote := origin.IsRemote(r)
+	if err := h.Gate.Origin.CheckLoopback(target, remote); err != nil {
+		refusals.Warnw("refusing a request", "reason", err)
+		http.Error(w, err.Error(), http.StatusForbidden)
 		return
 	}
 	r = r.WithContext(r.Context())
@@ -64,7 +68,7 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer index.finish()
 		w = index
 	}
-	if err := h.Gate.URLs.Serve(w, urlcache.Request{Request: r, Target: target, Proxied: h.Proxy, CopyHeader: links.copyHeader}); err != nil {
+	if err := h.Gate.URLs.Serve(w, urlcache.Request{Request: r, Target: target, Proxied: h.Proxy, Remote: remote, CopyHeader: links.copyHeader}); err != nil {
 		h.Gate.Fail(w, r, target.Host, err, nil)
 	}
 }

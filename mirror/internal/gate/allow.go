@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"io"
+	"net/url"
 	"slices"
 	"time"
 
@@ -138,8 +139,14 @@ func (r *request) originHas(ctx context.Context, consent *Consent, c candidate) 
 // stillPublic reports whether a copy has a grant for everyone that no refusal overrides.
 func (r *request) stillPublic(ctx context.Context, c candidate) bool {
 	return slices.ContainsFunc(c.Grants, func(g provenance.Grant) bool {
-		return g.Principal == provenance.Everyone && !r.gate.suspended(ctx, subject{g.Scope, g.Principal}, g.Time)
+		return g.Principal == provenance.Everyone && r.reaches(g) && !r.gate.suspended(ctx, subject{g.Scope, g.Principal}, g.Time)
 	})
+}
+
+// reaches reports whether the client may reach the origin of a grant. What a registry on the
+// loopback interface gives to everyone is not for remote clients.
+func (r *request) reaches(g provenance.Grant) bool {
+	return r.gate.Origin.CheckLoopback(&url.URL{Scheme: "https", Host: g.Origin}, r.Remote) == nil
 }
 
 // resumes reports whether a copy is left from a download of the same client, or of anyone if it is
@@ -177,7 +184,7 @@ func (r *request) sample(ctx context.Context, consent *Consent, c candidate) boo
 	if symbols := slices.Compact(slices.Sorted(slices.Values(want))); len(symbols) < minSampleSymbols && !c.Public() {
 		return false
 	}
-	q := origin.Request{URL: r.URL, Header: r.Header, Credential: consent.Credential, Repository: r.Repository}
+	q := origin.Request{URL: r.URL, Header: r.Header, Credential: consent.Credential, Repository: r.Repository, Remote: r.Remote}
 	d, err := r.gate.Origin.Open(ctx, q, offset, offset+sampleSize, consent.Size)
 	if err != nil {
 		return false

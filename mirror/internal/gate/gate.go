@@ -153,6 +153,7 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 	if cfg.Origin.Offline {
 		cfg.TTL = math.MaxInt64
 	}
+	cfg.Origin.Named = named(cfg.Origins)
 	if g.Origin, err = origin.New(cfg.Origin); err != nil {
 		return nil, err
 	}
@@ -236,6 +237,8 @@ type Access struct {
 	Host string
 	// UserAgent is that of the client, which determines how long it waits for the origin.
 	UserAgent string
+	// Remote is that of origin.Request.
+	Remote bool
 	// Scope names the unit of access control, such as a repository, uniquely among all origins. A
 	// refusal suspends its principal in the whole scope.
 	Scope string

@@ -70,6 +70,8 @@ func (r *request) holds(ctx context.Context, credentials []origin.Credential, gr
 		if !own || grant.Origin != r.originID() || g.responses.Expired(grant.Time) {
 			return false
 		}
+	} else if !r.reaches(grant) {
+		return false
 	}
 	if grant.Scope == "" {
 		return !g.suspended(ctx, g.subject(r.Access, origin.Credential{}), ever) || r.anyReader(ctx, credentials)

@@ -5,6 +5,8 @@ import (
 	"context"
 	"net"
 	"net/url"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
@@ -20,6 +22,15 @@ type urlGate struct{ *Gate }
 // ListsURL reports whether the operator has listed the host of u. An entry without a port means
 // the usual one of the scheme.
 func (g *Gate) ListsURL(u *url.URL) bool { return matchesURL(g.cfg.Origins, u) }
+
+// named returns a function like ListsURL for the patterns that have no wildcard before the port.
+func named(patterns []string) func(*url.URL) bool {
+	exact := slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool {
+		_, err := origin.ParseHost(strings.TrimSuffix(pattern, ":*"))
+		return err != nil
+	})
+	return func(u *url.URL) bool { return matchesURL(exact, u) }
+}
 
 // Unlisted explains the refusal of a host for which ListsURL is false.
 func Unlisted(host string) string {

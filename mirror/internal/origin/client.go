@@ -24,6 +24,9 @@ type Config struct {
 	CredentialsFile string
 	// CertDirs lists directories in which HOST/*.crt are additional CA certificates for HOST.
 	CertDirs []string
+	// Named reports whether the operator has listed the host of a URL without a wildcard. It is
+	// required for the requests of remote clients.
+	Named func(*url.URL) bool
 	// Offline makes every request fail with ErrOffline.
 	Offline bool
 	// Transport, if not nil, replaces the built-in transports and their TLS settings.
@@ -40,6 +43,7 @@ type Client struct {
 	tokens           lru.Cache[tokenKey, *tokenStore]
 	challenges       *recent.Map[Repository, string] // the latest WWW-Authenticate value, if any
 	localTLS         *recent.Map[string, struct{}]   // loopback registries that turned out to use TLS
+	loopback         lru.Cache[string, struct{}]     // names that were last dialed on the loopback interface
 	serial           atomic.Uint64                   // of the latest Freshness
 	health           health
 	warnings         LimitedLog
@@ -67,6 +71,7 @@ func New(cfg Config) (*Client, error) {
 		tokens:          recent.NewLRU[tokenKey, *tokenStore](maxTokens),
 		challenges:      recent.NewMap[Repository, string](maxTokens, challengeTTL),
 		localTLS:        recent.NewMap[string, struct{}](maxHosts, challengeTTL),
+		loopback:        recent.NewLRU[string, struct{}](maxHosts),
 		health:          health{group: job.NewGroup(), hosts: recent.NewLRU[string, *hostHealth](maxHosts)},
 	}
 	for name, r := range cfg.Registries {
@@ -113,6 +118,8 @@ type Request struct {
 	// Repository is set for a registry. URL is then one of its canonical URLs, and the client
 	// answers the registry's challenges.
 	Repository Repository
+	// Remote keeps the request off the loopback interface, except for named hosts. See IsRemote.
+	Remote bool
 	// StopAtRedirect makes a redirect to another host the response.
 	StopAtRedirect bool
 	// Download allows the origin minutes to begin its response, as a proxy cache may need.

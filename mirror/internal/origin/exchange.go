@@ -278,6 +278,9 @@ func (x *exchange) roundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+	// A named server on the loopback interface may have its token service there too.
+	isNamedLocal := IsLoopback(x.target.Host) && !x.client.confines(x.target, x.request.Remote)
+	transport = confinedTransport{x.client, transport, x.request.Remote && !isNamedLocal}
 	health := &x.client.health
 	if err := health.admit(r.Context(), r.URL, transport); err != nil {
 		return nil, err
@@ -301,7 +304,7 @@ func (x *exchange) roundTrip(r *http.Request) (*http.Response, error) {
 		}
 		err = ErrTimeout
 	}
-	if (timedOut || r.Context().Err() == nil) && !errors.Is(err, ErrPrivateAddress) {
+	if (timedOut || r.Context().Err() == nil) && !errors.Is(err, ErrUncacheable) {
 		health.report(r.URL.Host, err, time.Since(start))
 	}
 	if err != nil {

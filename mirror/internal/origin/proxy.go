@@ -63,9 +63,8 @@ func (c *Client) setUserAgent(r *http.Request, agent string) {
 }
 
 // OpenTunnel connects to the host and port of target for a client's tunnel, through the mirror's
-// own proxy if it has one. header is that of the client's request. The origin gets nothing from the
-// mirror.
-func (c *Client) OpenTunnel(ctx context.Context, target *url.URL, header http.Header) (net.Conn, error) {
+// own proxy if it has one. r is the client's request. The origin gets nothing from the mirror.
+func (c *Client) OpenTunnel(ctx context.Context, target *url.URL, r *http.Request) (net.Conn, error) {
 	t, ip := c.network(), net.ParseIP(target.Hostname())
 	switch {
 	case c.cfg.Offline:
@@ -77,6 +76,10 @@ func (c *Client) OpenTunnel(ctx context.Context, target *url.URL, header http.He
 	}
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
+	ctx, err := c.confine(ctx, target, IsRemote(r))
+	if err != nil {
+		return nil, err
+	}
 	via, err := c.proxyFor(target)
 	switch {
 	case err != nil:
@@ -99,7 +102,7 @@ func (c *Client) OpenTunnel(ctx context.Context, target *url.URL, header http.He
 		conn = tls.Client(conn, &tls.Config{ServerName: via.Hostname()})
 	}
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	if err := connect(conn, via, target.Host, extendUserAgent(header)+" "+loopMark); err != nil {
+	if err := connect(conn, via, target.Host, extendUserAgent(r.Header)+" "+loopMark); err != nil {
 		conn.Close()
 		return nil, err
 	}

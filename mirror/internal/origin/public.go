@@ -63,15 +63,16 @@ func (x *exchange) transportFor(r *http.Request) (http.RoundTripper, error) {
 	if proxy, _ := http.ProxyFromEnvironment(r); proxy == nil {
 		return x.client.publicTransport, nil
 	}
-	return x.client.defaultTransport, checkName(r.Context(), r.URL.Hostname())
+	if resolvesTo(r.Context(), r.URL.Hostname(), isPrivate) {
+		return nil, ErrPrivateAddress
+	}
+	return x.client.defaultTransport, nil
 }
 
-// checkName is the check for a name that a proxy dials. Only the proxy may be able to resolve it.
-func checkName(ctx context.Context, name string) error {
+// resolvesTo is the check for a name that a proxy dials. Only the proxy may be able to resolve it.
+func resolvesTo(ctx context.Context, name string, matches func(netip.Addr) bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	if addrs, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", name); slices.ContainsFunc(addrs, isPrivate) {
-		return ErrPrivateAddress
-	}
-	return nil
+	addrs, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", name)
+	return slices.ContainsFunc(addrs, matches)
 }

@@ -2,6 +2,7 @@ package origin
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
@@ -29,7 +30,7 @@ const (
 
 // newTransport returns a transport that honors the proxy environment variables.
 func newTransport(config *tls.Config) *http.Transport {
-	dialer := net.Dialer{Timeout: connectTimeout, KeepAlive: 30 * time.Second, Control: refuseLinkLocal}
+	dialer := net.Dialer{Timeout: connectTimeout, KeepAlive: 30 * time.Second, ControlContext: checkDial}
 	return &http.Transport{
 		Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext,
 		ProxyConnectHeader: http.Header{"User-Agent": {userAgent + " " + loopMark}}, OnProxyConnectResponse: detectLoop,
@@ -40,10 +41,15 @@ func newTransport(config *tls.Config) *http.Transport {
 	}
 }
 
-// refuseLinkLocal keeps clients and origins from steering the mirror to a cloud's metadata service.
-func refuseLinkLocal(_, address string, _ syscall.RawConn) error {
-	if a, err := netip.ParseAddrPort(address); err == nil && a.Addr().Unmap().IsLinkLocalUnicast() {
+// checkDial keeps clients and origins from steering the mirror to a cloud's metadata service, and
+// applies the check in ctx.
+func checkDial(ctx context.Context, _, address string, _ syscall.RawConn) error {
+	a, _ := netip.ParseAddrPort(address) // The dialer has resolved the name.
+	if a.Addr().Unmap().IsLinkLocalUnicast() {
 		return errors.New("the mirror does not connect to link-local addresses")
+	}
+	if check, ok := ctx.Value(dialCheckKey{}).(func(netip.Addr) error); ok {
+		return check(a.Addr())
 	}
 	return nil
 }

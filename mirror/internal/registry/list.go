@@ -17,7 +17,7 @@ import (
 func (p *pull) serveList(path string) error {
 	access := p.access
 	access.Auxiliary = true
-	q := origin.Request{Method: p.r.Method, URL: p.url(path), Header: p.accepting(p.r.Header), Repository: access.Repository}
+	q := origin.Request{Method: p.r.Method, URL: p.url(path), Header: p.accepting(p.r.Header), Repository: access.Repository, Remote: access.Remote}
 	result, err := p.gate.Resolve(p.r.Context(), gate.Query{
 		Access: access, Key: responses.Key{Method: q.Method, URL: q.URL},
 		Fetch: func(ctx context.Context, c origin.Credential) (responses.Response, error) {

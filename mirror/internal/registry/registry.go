@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"net/url"
 	"regexp"
 	"strings"
 	"sync/atomic"
@@ -67,12 +68,16 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	repo, err := parseRepository(r.URL.Query().Get("ns"), parts[1])
+	remote := origin.IsRemote(r)
+	onLoopback := h.Gate.Origin.CheckLoopback(&url.URL{Scheme: "https", Host: repo.Host}, remote)
 	switch {
 	case err != nil:
 		writeError(w, http.StatusBadRequest, "NAME_INVALID", err.Error())
 	case !h.Gate.Permits(repo.Host):
 		// Clients fall back to the registry after a 404.
 		writeError(w, http.StatusNotFound, "NAME_UNKNOWN", repo.Host+" is not among the mirror's origins")
+	case onLoopback != nil:
+		writeError(w, http.StatusNotFound, "NAME_UNKNOWN", onLoopback.Error())
 	case awaitsChallenge(r):
 		challenge(w, r)
 	default:
@@ -83,7 +88,7 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		p.header = origin.ClientHeader(r)
 		p.access.Client, p.ownToken = credential(r)
 		p.access.Arrival = h.Gate.Origin.FromNow()
-		p.access.UserAgent = r.UserAgent()
+		p.access.UserAgent, p.access.Remote = r.UserAgent(), remote
 		p.access.Unchallenged = unchallenged(r)
 		if isDocker(r) && repo.Host != "docker.io" && !r.URL.Query().Has("ns") {
 			p.access.Client = origin.Credential{} // it is for Docker Hub, whatever the image's name says

@@ -60,7 +60,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	// The request's context would also end if the client closed only its direction.
-	server, err := s.gate.Origin.OpenTunnel(s.group.Context(), target, r.Header)
+	server, err := s.gate.Origin.OpenTunnel(s.group.Context(), target, r)
 	if err != nil {
 		<-s.slots
 		s.failed(entryFor(target), "no answer")

@@ -4,11 +4,12 @@
 // response here and at peers (records.go). Otherwise one client of one host asks the origin with a
 // conditional GET (check.go) and stores the response (receive.go), and the others use its result
 // (serve.go). What cannot be cached passes through (relay.go). If the origin fails, a stored
-// response may stand in (outage.go).
+// response may stand in (outage.go). A password goes only to its origin (password.go).
 package urlcache
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"net/http"
 	"net/url"
@@ -62,7 +63,9 @@ type Cache struct {
 	unshared    *recent.Map[blobs.Digest, struct{}]       // the latest response was of no use to others
 	changedLate *recent.Map[blobs.Digest, time.Duration]  // how long an abandoned check took to show another version
 
-	challenged              *recent.Map[challenge, struct{}]
+	challenged *recent.Map[challenge, bool]           // whether the origin has asked with 401, or only hidden its index
+	owners     *recent.Map[[sha256.Size]byte, string] // the origin that has accepted a password, by its hash
+
 	silence                 origin.Silence
 	refusesHead, slowAtHead *recent.Map[server, struct{}] // the latter also if it is down
 	down                    *recent.Map[string, struct{}] // hosts whose latest check has failed
@@ -77,7 +80,8 @@ func New(group *job.Group, cfg Config) *Cache {
 		Config: cfg, group: group, log: origin.NewLimitedLog(),
 		headers:     recent.NewMap[blobs.Digest, representation](maxEntries, time.Hour),
 		unshared:    recent.NewMap[blobs.Digest, struct{}](maxEntries, time.Minute),
-		challenged:  recent.NewMap[challenge, struct{}](maxEntries, 24*time.Hour),
+		challenged:  recent.NewMap[challenge, bool](maxEntries, 24*time.Hour),
+		owners:      recent.NewMap[[sha256.Size]byte, string](maxEntries, 24*time.Hour),
 		silence:     origin.NewSilence(),
 		down:        recent.NewMap[string, struct{}](maxEntries, time.Minute),
 		refusesHead: recent.NewMap[server, struct{}](maxEntries, time.Hour),
@@ -93,6 +97,8 @@ type Request struct {
 	Target *url.URL
 	// Proxied means that the client has addressed the origin itself, and so has chosen its password.
 	Proxied bool
+	// Remote is that of origin.Request.
+	Remote bool
 	// CopyHeader copies the origin's headers to those for the client.
 	CopyHeader func(to, from http.Header)
 }

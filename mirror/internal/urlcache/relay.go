@@ -26,7 +26,7 @@ func (u *request) relay() error {
 		q.Body = u.Body
 	}
 	sent := time.Now()
-	resp, err := origin.Forwarder{Client: u.cache.Origin, Identified: reads}.RoundTrip(q.WithContext(u.Context()))
+	resp, err := origin.Forwarder{Client: u.cache.Origin, Identified: reads, Remote: u.Remote}.RoundTrip(q.WithContext(u.Context()))
 	if err != nil {
 		return err
 	}
@@ -80,9 +80,10 @@ func (u *request) stream(resp *http.Response, copier *cache.Copier) error {
 	defer copier.End(errNotStored)
 	defer resp.Body.Close()
 	defer context.AfterFunc(u.Context(), func() { resp.Body.Close() })()
-	if handled, err := u.explainRefusal(resp.StatusCode); handled {
+	if handled, err := u.explainRefusal(resp); handled {
 		return err
 	}
+	u.noteOwner(resp.StatusCode)
 	if copier != nil {
 		why = missed
 	}

@@ -1,0 +1,196 @@
+package urlcache
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+)
+
+// scopesPasswords matches the clients that send a password only to the URLs for which they have it.
+var scopesPasswords = regexp.MustCompile(`^(npm|pnpm|yarn)/`)
+
+// MayBeForOther reports whether the Authorization of a request may be meant for another origin, and
+// is therefore withheld until this one asks for it. All origins have the mirror's host and port, so
+// pip, uv and others send each the password of any. Clients configure a token by URL.
+func MayBeForOther(r *http.Request) bool {
+	credential := r.Header.Get("Authorization")
+	isPassword := strings.HasPrefix(strings.ToLower(credential), "basic ")
+	// npm also sends that of its registry for a dependency that is given as a URL of the same server.
+	isOutsideRegistry := r.Header.Get("Pacote-Req-Type") == "tarball" && !strings.Contains(r.URL.Path, "/-/")
+	return (isPassword && !scopesPasswords.MatchString(r.UserAgent())) || (credential != "" && isOutsideRegistry)
+}
+
+// A challenge is an origin, and the hash of a password that a client has presented for it.
+type challenge struct {
+	origin   string
+	password [sha256.Size]byte
+}
+
+func (r Request) challenge() challenge {
+	return challenge{r.Target.Scheme + "://" + r.Target.Host, sha256.Sum256([]byte(r.Header.Get("Authorization")))}
+}
+
+// otherOwner returns the origin that has accepted the password, unless it is that of asked.
+func (c *Cache) otherOwner(asked challenge) (owner string, ok bool) {
+	owner, ok = c.owners.Get(asked.password)
+	return owner, ok && owner != asked.origin
+}
+
+var errChallenged = errors.New("the origin asks for the password")
+
+// maxReplay is the size up to which a request's body is kept, to send it again with the password.
+const maxReplay = 16 << 20
+
+// Serve responds as the origin would. It returns an error only if it has written nothing.
+func (c *Cache) Serve(w http.ResponseWriter, r Request) error {
+	_, isForOther := c.otherOwner(r.challenge())
+	mayWithhold := MayBeForOther(r.Request) && !r.Proxied && !c.Gate.GetsPasswords(r.Target)
+	if mayWithhold && (isForOther || !c.challenged.Has(r.challenge())) {
+		body, err := io.ReadAll(io.LimitReader(r.Body, maxReplay))
+		if err != nil {
+			return err
+		}
+		anonymous := r.withoutPassword()
+		anonymous.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body), r.Body))
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		if err := c.serve(w, anonymous, &r, false); err != errChallenged {
+			return err
+		}
+		if len(body) == maxReplay {
+			http.Error(w, "tapestry mirror: the origin has asked for your password only now; repeat the request", http.StatusServiceUnavailable)
+			return nil
+		}
+	}
+	return c.serve(w, r, nil, mayWithhold)
+}
+
+func (r Request) withoutPassword() Request {
+	r.Request = r.Clone(r.Context())
+	r.Header.Del("Authorization")
+	return r
+}
+
+func (c *Cache) serve(w http.ResponseWriter, r Request, withheld *Request, challenged bool) error {
+	u, err := c.newRequest(w, r)
+	if err != nil {
+		return err
+	}
+	u.withheld, u.challenged = withheld, challenged
+	return u.run()
+}
+
+// explainRefusal handles a response that may be due to the withheld password, and reports whether
+// it has.
+func (u *request) explainRefusal(resp *http.Response) (_ bool, err error) {
+	host, status := u.Target.Host, resp.StatusCode
+	if status == http.StatusNotFound && !u.hasCredentials && u.cache.Gate.GetsPasswords(u.Target) {
+		u.advise(status, "the client has sent no password for the private origin "+host+"; it must look that up by the mirror's address")
+	}
+	asks, isRedirect := status == http.StatusUnauthorized, resp.Header.Get("Location") != "" && status/100 == 3
+	hides := status == http.StatusForbidden || status == http.StatusNotFound
+	if u.withheld == nil || !(asks || hides || isRedirect) {
+		return false, nil
+	}
+	reason := host + " has not asked for it; if it is a private server"
+	owner, isForOther := u.cache.otherOwner(u.withheld.challenge())
+	switch {
+	case !isForOther && (asks || u.askRoot(u.whole) == answerOf(resp)):
+		u.cache.challenged.Put(u.withheld.challenge(), asks)
+		return true, errChallenged
+	case isRedirect:
+		return false, nil
+	case isForOther:
+		reason = owner + " has accepted it; if it is for " + host + " too"
+	}
+	advice := "the password was not sent, because " + reason + ", start the daemon with --mirror-private-origin " + host
+	u.advise(status, advice)
+	u.w.Header().Set("Npm-Notice", advice) // npm prints this header, and not the body.
+	u.w.Header()["Www-Authenticate"] = resp.Header["Www-Authenticate"]
+	if asks && u.isProjectPage() && strings.HasPrefix(u.UserAgent(), "pip/") {
+		// After any failure, pip may take a public package of the same name. But it stops at a URL that
+		// it cannot open, and prints that.
+		u.w.Header().Set("Location", "tapestry-mirror:password-withheld;the-daemon-needs:--mirror-private-origin="+host)
+		status = http.StatusFound
+	}
+	http.Error(u.w, "tapestry mirror: "+http.StatusText(resp.StatusCode)+"; "+advice, status)
+	return true, nil
+}
+
+// noteOwner records that the origin has accepted the client's password, if status shows that.
+func (u *request) noteOwner(status int) {
+	if !MayBeForOther(u.Request.Request) || u.Proxied {
+		return
+	}
+	sent := u.challenge()
+	if _, isForOther := u.cache.otherOwner(sent); isForOther {
+		return
+	}
+	accepted := status/100 == 2 || status == http.StatusNotModified
+	if status == http.StatusNotFound || status/100 == 3 { // Some origins also refuse that way.
+		accepted = accepted || u.cache.owners.Has(sent.password) || u.hasAccepted(sent)
+	}
+	if accepted {
+		u.cache.owners.Put(sent.password, sent.origin)
+	}
+}
+
+// hasAccepted reports whether an origin that has not responded with 401 has accepted the password.
+func (u *request) hasAccepted(sent challenge) bool {
+	if asks, _ := u.cache.challenged.Get(sent); asks {
+		return true
+	}
+	status := u.askRoot(u.whole).status
+	return status == http.StatusOK || (status == http.StatusNotFound && u.askRoot(u.withoutPassword().Header).status == http.StatusUnauthorized)
+}
+
+// isProjectPage reports whether the request is for a project of a Python index (PEP 503).
+func (u *request) isProjectPage() bool {
+	isPython := strings.HasPrefix(u.UserAgent(), "pip/") || strings.Contains(u.Header.Get("Accept"), "application/vnd.pypi.simple")
+	return isPython && u.Method == http.MethodGet && len(u.Target.Path) > 1 && strings.HasSuffix(u.Target.Path, "/")
+}
+
+// An answer is a status, and the target of a redirect without its query.
+type answer struct {
+	status   int
+	location string
+}
+
+func answerOf(resp *http.Response) answer {
+	location, _, _ := strings.Cut(resp.Header.Get("Location"), "?")
+	return answer{resp.StatusCode, location}
+}
+
+// askRoot requests the root of the index whose project the client wants. It returns the zero value
+// if there is none, or that fails. It outlasts the client, which may try again.
+func (u *request) askRoot(header http.Header) answer {
+	if !u.isProjectPage() {
+		return answer{}
+	}
+	// A refusal takes no longer than that of the project, but a list of all projects may.
+	ctx, cancel := context.WithTimeout(u.cache.group.Context(), origin.MinWait+2*time.Since(u.arrived))
+	defer cancel()
+	q := &http.Request{Method: http.MethodGet, URL: u.Target.ResolveReference(&url.URL{Path: "../"}), Header: header}
+	resp, err := origin.Forwarder{Client: u.cache.Origin, Identified: true, Remote: u.Remote}.RoundTrip(q.WithContext(ctx))
+	if err != nil {
+		return answer{}
+	}
+	resp.Body.Close()
+	return answerOf(resp)
+}
+
+// advise warns once per host, because a client may turn to a public package of the same name.
+func (u *request) advise(status int, advice string) {
+	if !u.cache.advised.Has(u.Target.Host) {
+		u.cache.advised.Put(u.Target.Host, struct{}{})
+		u.cache.log.Warnw("a client's request has failed, and "+advice, "status", status)
+	}
+}

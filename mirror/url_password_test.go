@@ -1,0 +1,104 @@
+package mirror_test
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/tapestry-dolr/tapestry/mirror"
+)
+
+// A pythonIndex has the project "own".
+type pythonIndex struct {
+	password string // empty if it is public
+	refusal  int
+	rootless bool
+}
+
+// pythonIndexes is an http.RoundTripper for indexes, by host.
+type pythonIndexes struct {
+	hosts map[string]pythonIndex
+	mu    sync.Mutex
+	seen  []string // "HOST PASSWORD"
+}
+
+// RoundTrip implements http.RoundTripper.
+func (o *pythonIndexes) RoundTrip(r *http.Request) (*http.Response, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	w, x := httptest.NewRecorder(), o.hosts[r.URL.Host]
+	_, password, _ := r.BasicAuth()
+	o.seen = append(o.seen, r.URL.Host+" "+password)
+	switch refused := x.password != "" && password != x.password; {
+	case refused && x.refusal == http.StatusFound:
+		http.Redirect(w, r, "/login?next="+r.URL.Path, x.refusal)
+	case refused:
+		w.WriteHeader(x.refusal)
+	case r.URL.Path == "/simple/own/", r.URL.Path == "/simple/" && !x.rootless:
+		io.WriteString(w, "links")
+	case r.URL.Path == "/simple/Own/":
+		http.Redirect(w, r, "/simple/own/", http.StatusMovedPermanently)
+	default:
+		w.WriteHeader(http.StatusNotFound)
+	}
+	return w.Result(), nil
+}
+
+func TestURLPasswordGoesOnlyToItsIndex(t *testing.T) {
+	type step struct {
+		url, password string
+		want          int
+	}
+	public, rootless := pythonIndex{}, pythonIndex{rootless: true}
+	asking, hiding := pythonIndex{password: "one", refusal: 401}, pythonIndex{password: "one", refusal: 404}
+	own, missing := step{"a/simple/own/", "one", 200}, step{"a/simple/other/", "one", 404}
+	for _, c := range []struct {
+		name   string
+		a, b   pythonIndex
+		marked []string
+		steps  []step
+		shared bool // b may see the password of a
+	}{
+		{name: "hidden by 404", a: hiding, steps: []step{own, missing}},
+		{name: "hidden by 403", a: pythonIndex{password: "one", refusal: 403}, steps: []step{own}},
+		{name: "hidden by a sign-in page", a: pythonIndex{password: "one", refusal: 302}, steps: []step{own}},
+		{name: "public first", a: hiding, b: public, steps: []step{
+			{"b/simple/other/", "one", 404}, {"b/simple/Own/", "one", 301}, {"b/files/missing.whl", "one", 404}, own,
+		}},
+		{name: "public without a root", a: hiding, b: rootless, steps: []step{missing, {"b/simple/other/", "one", 404}, {"b/simple/own/", "one", 200}}},
+		{name: "two vendors", a: pythonIndex{"one", 401, true}, b: pythonIndex{"two", 401, true}, steps: []step{
+			missing, {"b/simple/own/", "two", 200}, {"b/files/own.whl", "one", 401}, {"b/simple/own/", "two", 200},
+		}},
+		{name: "one is marked", a: pythonIndex{"one", 401, true}, b: pythonIndex{"two", 401, true}, marked: []string{"a"}, steps: []step{
+			missing, {"b/files/own.whl", "one", 401}, {"a/simple/other/", "two", 401}, {"b/simple/own/", "two", 200},
+		}},
+		{name: "a refusal claims nothing", a: asking, b: pythonIndex{"two", 404, false}, shared: true, steps: []step{{"b/simple/own/", "one", 404}, own}},
+		{name: "shared password stops pip", a: asking, b: asking, steps: []step{own, {"b/simple/own/", "one", 302}}},
+		{name: "shared password, marked", a: asking, b: hiding, marked: []string{"a", "b"}, shared: true, steps: []step{own, {"b/simple/own/", "one", 200}, own}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				origin := &pythonIndexes{hosts: map[string]pythonIndex{"a": c.a, "b": c.b}}
+				m := cluster(t, 1, nil, func(_ int, cfg *mirror.Config) {
+					cfg.Transport, cfg.Origins, cfg.PrivateOrigins = origin, []string{"a", "b"}, c.marked
+				})[0]
+				for _, s := range c.steps {
+					r := httptest.NewRequest(http.MethodGet, "/https/"+s.url, nil)
+					r.Header.Set("User-Agent", "pip/23.0")
+					r.SetBasicAuth("joe", s.password)
+					w := m.record(r)
+					if w.Code != s.want || (w.Code == http.StatusFound && !strings.HasSuffix(w.Header().Get("Location"), "--mirror-private-origin=b")) {
+						t.Errorf("%+v: %d, %v, %s", s, w.Code, w.Header(), w.Body)
+					}
+				}
+				if slices.Contains(origin.seen, "b one") && !c.shared {
+					t.Errorf("b has seen the password of a: %q", origin.seen)
+				}
+			})
+		})
+	}
+}
