@@ -7,9 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/netip"
 	"net/url"
-	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +16,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/httpcheck"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/files"
@@ -184,24 +183,10 @@ func isRoute(path string) bool {
 	return files.IsURL(path) || slices.ContainsFunc([]string{"/v2/", hub.Prefix + "/", files.Prefix}, func(p string) bool { return strings.HasPrefix(path, p) })
 }
 
-// localSuffixes end the names that cannot be registered in the public DNS.
-var localSuffixes = []string{"*.localhost", "*.local", "*.internal", "*.svc"}
-
 // acceptsHost reports whether the Host header of r is safe from DNS rebinding.
 func (m *Mirror) acceptsHost(r *http.Request) bool {
 	if r.Context().Value(http.LocalAddrContextKey) == nil {
 		return true // the request is not from the network
 	}
-	name := r.Host
-	if host, _, err := net.SplitHostPort(name); err == nil {
-		name = host
-	}
-	name = strings.TrimSuffix(strings.ToLower(strings.Trim(name, "[]")), ".")
-	if _, err := netip.ParseAddr(name); err == nil || !strings.Contains(name, ".") {
-		return true
-	}
-	return slices.ContainsFunc(slices.Concat(localSuffixes, m.cfg.Hosts), func(pattern string) bool {
-		matched, _ := path.Match(strings.TrimSuffix(strings.ToLower(pattern), "."), name)
-		return matched
-	})
+	return httpcheck.Hosts(m.cfg.Hosts).Accepts(r.Host)
 }

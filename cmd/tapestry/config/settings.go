@@ -73,7 +73,7 @@ type Config struct {
 	MirrorShare         []string      `koanf:"mirror_share" group:"Mirror" is:"beside access" help:"additional directory of files named by their SHA-256 for the mirror to serve, such as containerd's blobs/sha256; repeatable"`
 	MirrorHub           string        `koanf:"mirror_hub" group:"Mirror" default:"https://huggingface.co" help:"URL of the model hub (default: https://huggingface.co)"`
 	MirrorHosts         []string      `koanf:"mirror_hosts" group:"Mirror" is:"access" help:"additional host name by which clients reach the mirror; repeatable (default: only IP addresses and local names)"`
-	MirrorPrivateOrigin []string      `koanf:"mirror_private_origin" group:"Mirror" is:"access" help:"package server that needs the clients' passwords, but does not ask for them with the status 401; repeatable"`
+	MirrorPrivateOrigin []string      `koanf:"mirror_private_origin" group:"Mirror" is:"access" help:"package server that gets every password of the clients, even if it does not ask for it or another server has accepted it; repeatable"`
 	MirrorOutageTrust   []string      `koanf:"mirror_outage_trust" group:"Mirror" is:"access" help:"registry during whose outages any password can read its cached private images; needs a private overlay; repeatable"`
 	MirrorOffline       bool          `koanf:"mirror_offline" group:"Mirror" is:"access" help:"never contact a registry or hub; serve only what the overlay has"`
 	MirrorRemember      time.Duration `koanf:"mirror_remember" group:"Mirror" default:"24h" is:"access" help:"how long tags and access to private content stay valid while their origin is down (default: 24h)"`

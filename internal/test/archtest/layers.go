@@ -91,7 +91,7 @@ var layers = []Package{
 	{Path: "delegated", Layer: 9, Only: []string{".", "internal/health", "internal/host", "internal/httpbody", "internal/httpcheck", "internal/input", "internal/job", "internal/lru", "internal/overlay", "internal/service"}},
 	{Path: "aggregate", Layer: 9, Only: []string{"aggregate"}},
 	{Path: "metrics", Layer: 9, Only: []string{"."}},
-	{Path: "mirror", Layer: 9, Only: []string{".", "mirror", "transfer", "internal/atomicfile", "internal/httpbody", "internal/job", "internal/lru", "internal/replicas", "internal/shastate", "internal/socket", "internal/statfs", "internal/textfile"}},
+	{Path: "mirror", Layer: 9, Only: []string{".", "mirror", "transfer", "internal/atomicfile", "internal/httpbody", "internal/httpcheck", "internal/job", "internal/lru", "internal/replicas", "internal/shastate", "internal/socket", "internal/statfs", "internal/textfile"}},
 	{Path: "transfer", Layer: 9, Only: []string{".", "internal/frame", "internal/host", "internal/job", "internal/lru", "internal/replicas", "internal/shastate"}},
 	{Path: "service", Layer: 9, Only: []string{".", "service", "internal/job", "internal/replicas", "internal/service"}},
 	{Path: "cmd/tapestry", Layer: 10},
