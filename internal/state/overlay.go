@@ -43,6 +43,8 @@ type OverlayInfo struct {
 	// External means that the secret last came from --secret-file. The one in the state directory, if
 	// any, may have been retired since.
 	External bool `json:"external,omitempty"`
+	// ExternalPath is the absolute path of that file, if it is known.
+	ExternalPath string `json:"external_path,omitempty"`
 	// Signer is the ID of the key that signs the roster, if the node knows one.
 	Signer idspace.ID `json:"signer,omitzero"`
 	// FormerSigners have been replaced, so their old tokens must not bring them back.
@@ -63,6 +65,8 @@ type Overlay struct {
 	HasInfo, HasSecret bool
 	// SecretDamaged is set by Inspect.
 	SecretDamaged bool
+	// Abandoned means that the node leaves an overlay of its own, so SaveInfo retires its signer's key.
+	Abandoned bool
 
 	dir        string
 	disk       *diskWaiter // nil in a daemon, which has a deadline for its exit instead
@@ -202,6 +206,12 @@ func (o *Overlay) Save() (backup string, err error) {
 
 // SaveInfo writes the OverlayInfo, and the signer's key if that is new.
 func (o *Overlay) SaveInfo() error {
+	if o.Abandoned {
+		if err := o.signerKey.retire(); err != nil {
+			return err
+		}
+		o.Abandoned = false
+	}
 	if err := o.signerKey.save(); err != nil {
 		return err
 	}

@@ -2,11 +2,15 @@ package state
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 )
 
 // restrictionsFile holds a LastRun. It maps the name of each restriction to its values, and
@@ -59,9 +63,26 @@ func ReadLastRun(dir string) (LastRun, error) {
 	return run, err
 }
 
-// Save replaces the record in dir.
+// Save replaces the record in dir, even on a full disk if it fits into the blocks of the former one.
 func (run LastRun) Save(dir string) error {
-	return writeFile(filepath.Join(dir, restrictionsFile), run.encode())
+	err := writeFile(filepath.Join(dir, restrictionsFile), run.encode())
+	if atomicfile.DiskUnwritable(err) && run.overwrite(dir) == nil {
+		return nil
+	}
+	return err
+}
+
+// overwrite writes the record into the existing file, which keeps its owner and its blocks.
+func (run LastRun) overwrite(dir string) error {
+	f, err := os.OpenFile(filepath.Join(dir, restrictionsFile), os.O_RDWR, 0)
+	if err != nil {
+		return withAdvice(dir, err)
+	}
+	former, err := io.ReadAll(f)
+	if err == nil { // With padding, one write suffices, so no crash leaves a mix of both records.
+		_, err = f.WriteAt(fmt.Appendf(nil, "%-*s", len(former), run.encode()), 0)
+	}
+	return errors.Join(err, f.Sync(), f.Close())
 }
 
 func (run LastRun) encode() []byte {
@@ -88,11 +109,10 @@ func DropRestriction(dir, name string) error {
 	for r := range run.Restrictions { // unordered: sorted below
 		if r.String() == name {
 			delete(run.Restrictions, r)
-			// Unlike Save, this keeps the file's owner, for root may run it on behalf of a service.
-			return withAdvice(dir, os.WriteFile(filepath.Join(dir, restrictionsFile), run.encode(), 0o600))
+			return run.overwrite(dir) // The caller may be root, and the daemon another user.
 		}
 		names = append(names, r.String())
 	}
 	slices.Sort(names)
-	return fmt.Errorf("nothing to confirm: name one of the restrictions of the last run in %s, which are %q", dir, names)
+	return fmt.Errorf("the last run in %s had no restriction %q: name one of %q", dir, name, names)
 }

@@ -86,13 +86,21 @@ func (k *signerKey) save() error {
 	if err != nil {
 		return err
 	}
-	if err := atomicfile.Rename(k.path(), k.path()+".old"); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := k.retire(); err != nil {
 		return err
 	}
 	if err := writeFile(k.path(), b); err != nil {
 		return err
 	}
 	k.unsaved.Store(nil)
+	return nil
+}
+
+// retire renames the saved key, if there is one.
+func (k *signerKey) retire() error {
+	if err := atomicfile.Rename(k.path(), k.path()+".old"); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
 	return nil
 }
 

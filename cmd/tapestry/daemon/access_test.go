@@ -187,6 +187,11 @@ func TestOtherOverlayIsRefusedOnceJoined(t *testing.T) {
 	s.expectStart("the secret has moved to a file", runsPrivate)
 	saveFile(t, "moved", other.Secrets[0])
 	s.expectStart("and is rotated there", runsPrivate)
+	saveFile(t, "theirs", tapestry.NewSecret())
+	s.write("secret_file: theirs")
+	s.expectStart("another file", foreign)
+	s.write("secret_file: other")
+	s.expectStart("another file with the same secret", runsPrivate)
 	s.write("join: " + newToken().Encode())
 	s.expectStart("another overlay after a file", foreign)
 	s.write("join: " + other.Encode())
@@ -201,6 +206,9 @@ func TestAbandonedOverlayLeavesNoSigner(t *testing.T) {
 	s.expectStart("with a file", runsPrivate)
 	if o := must(state.ReadOverlay(".")); !o.Signer.IsZero() {
 		t.Errorf("the signer is %v", o.Signer)
+	}
+	if _, err := os.Stat("signer.key"); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("signer.key: %v", err)
 	}
 }
 

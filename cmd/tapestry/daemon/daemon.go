@@ -161,6 +161,12 @@ func (d *Daemon) openPlan() error {
 }
 
 func (d *Daemon) saveOverlay() error {
+	p := d.initial
+	isOwn := p.private.HasSecret && p.private.Token == "" && p.cfg.SecretFile == "" && !p.cfg.Private
+	if isOwn && p.cfg.NeedsNoSecret() && !p.hadPeer() {
+		d.log.Info("an earlier start has created a secret, which other hosts need too: to run without it, delete secret, overlay.json " +
+			"and signer.key in " + p.cfg.State + ", and run tapestry reload --confirm-access secret")
+	}
 	if d.initial.save == nil {
 		return nil
 	}

@@ -77,12 +77,16 @@ func (p *plan) hadPeer() bool {
 func (p *plan) checkMove(key string, t token.Token) error {
 	o := &p.private
 	hasJoined := o.Token != "" && !o.Unconfirmed
-	if o.Recognizes(t) || (!hasJoined && !p.hadPeer()) {
+	if o.Recognizes(t) {
+		return nil
+	}
+	if !hasJoined && !p.hadPeer() {
+		o.Abandoned = true
 		return nil
 	}
 	return fmt.Errorf("%w: %s: it is for another overlay than state directory %s, and that overlay would get this host's files and services: "+
 		"to join it without them, use another --state, or move this directory away; "+
-		"only if it is your own overlay with a new secret, delete secret, overlay.json and roster.json there", tapestry.ErrOption, key, p.cfg.State)
+		"only if it is your own overlay with a new secret, delete secret, overlay.json, roster.json and signer.key there", tapestry.ErrOption, key, p.cfg.State)
 }
 
 // useSaved selects the saved overlay. t is nil, or differs from the last token at most in its
@@ -118,9 +122,11 @@ func (p *plan) useSecretFile(known bool) (err error) {
 	if o.Secrets, err = state.ReadSecrets(p.cfg.SecretFile); err != nil {
 		return fmt.Errorf("secret_file: %w", err)
 	}
-	// A file that has supplied the secret before may have been rotated while the daemon was stopped.
+	// The file of the last run may have been rotated while the daemon was stopped.
+	path := pathValues(p.cfg.SecretFile)[0]
+	isSameFile := o.External && cmp.Or(o.ExternalPath, path) == path
 	given := token.Token{Secrets: o.Secrets}
-	isForeign := !o.External && !o.Recognizes(given)
+	isForeign := !isSameFile && !o.Recognizes(given)
 	if isForeign && !o.Unconfirmed {
 		if err := p.checkMove("secret_file", given); err != nil {
 			return err
@@ -132,12 +138,13 @@ func (p *plan) useSecretFile(known bool) (err error) {
 	}
 	external, wasExternal := p.cfg.SecretFile != o.Path, o.External
 	o.Path = p.cfg.SecretFile
-	isUpToDate := known && external == wasExternal && o.Damage() == nil
+	isUpToDate := known && external == wasExternal && o.ExternalPath == path && o.Damage() == nil
 	needsNoRecord := !known && p.cfg.SecretOptional
 	if isUpToDate || needsNoRecord {
 		return nil
 	}
 	o.External = external
+	o.ExternalPath = path
 	p.save = func(g *guard) error { return g.private.SaveInfo() }
 	return nil
 }
