@@ -16,25 +16,33 @@ import (
 func (d *Daemon) recordStart() error {
 	p := d.initial
 	d.warnOfLostFlags(p.lastRun.Serving)
-	run := p.record(nil)
-	run.Serving = servingFlags(p.cfg)
+	run := state.LastRun{Restrictions: map[state.Restriction][]string{}, Serving: servingFlags(p.cfg)}
+	for _, r := range p.restrictions() {
+		if len(r.values) > 0 {
+			run.Restrictions[r.Restriction] = r.values
+		}
+	}
 	return d.guard.saveRecord(run)
 }
 
-// record returns the record of the last run with the plan's changes. It omits the settings in
-// pending, which wait for a restart. The restrictions of a disabled feature stay, for its return.
-func (p *plan) record(pending []string) state.LastRun {
+// recordReload records what a reload has put into effect. The settings in pending wait for a
+// restart, as does a new secret.
+func (g *guard) recordReload(p *plan, pending []string) error {
 	run := p.lastRun
 	run.Restrictions = maps.Clone(run.Restrictions)
+	isPending := func(r restriction) bool {
+		return r.Restriction == secretRestriction || (!isReloadable(r.Setting) && slices.Contains(pending, r.Setting))
+	}
+	maps.DeleteFunc(run.Restrictions, func(r state.Restriction, _ []string) bool { return isReloadable(r.Setting) })
 	for _, r := range p.restrictions() {
-		if len(r.values) > 0 && !slices.Contains(pending, r.Setting) {
+		if len(r.values) > 0 && !isPending(r) {
 			run.Restrictions[r.Restriction] = r.values
 		}
 	}
 	for _, r := range p.dropped {
 		delete(run.Restrictions, r)
 	}
-	return run
+	return g.saveRecord(run)
 }
 
 // recordNewLists records the lists that a failed reload has added to former.

@@ -94,8 +94,7 @@ func (d *Daemon) reread(q control.ReloadRequest) (reply control.ReloadReply, err
 	for _, r := range next.dropped {
 		reply.Confirmed = append(reply.Confirmed, r.String())
 	}
-	pending := append(slices.Clone(reply.Restart), secretRestriction.Setting) // Only a start adds a secret.
-	return reply, d.guard.saveRecord(next.record(pending))
+	return reply, d.guard.recordReload(next, reply.Restart)
 }
 
 // accessAfterFailure describes the effect of a failed reload that has applied the revocations of
