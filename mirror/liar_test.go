@@ -17,9 +17,12 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/multiformats/go-multihash"
+
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 // liar is a machine that offers a file, and sends what it likes.
@@ -27,8 +30,9 @@ type liar struct {
 	data   []byte
 	states []byte
 	pause  time.Duration // how long a part takes
-	quick  int           // so many parts are sent at once
-	fresh  bool          // it says that it still receives the file, and does not tell the states
+	quick  int           // the number of requests on a stream, including the upgrade, that have no pause
+	fresh  bool          // it claims that it is still receiving the file, and never sends a state
+	quitAt int64         // if not 0, it resets a stream on any request for this offset
 }
 
 // drip is a body that trickles.
@@ -48,32 +52,88 @@ func (l *liar) Deliver(context.Context, tapestry.Message) ([]byte, error) {
 	return nil, io.ErrUnexpectedEOF
 }
 
-// Stream answers as a mirror does.
-func (l *liar) Stream(_ context.Context, _ tapestry.GUID, s network.Stream) {
+// Stream responds as a mirror does, but has no records.
+func (l *liar) Stream(ctx context.Context, _ tapestry.GUID, s network.Stream) {
 	defer s.Close()
-	sent := 0 // on this stream
-	for in := bufio.NewReader(s); ; {
-		q, err := http.ReadRequest(in)
-		if err != nil {
-			return
-		}
-		body, pause := l.states, time.Duration(0)
-		if l.fresh && strings.HasSuffix(q.URL.Path, "/states") {
-			body, pause = make([]byte, 1000), 1000*time.Hour
-		} else if !strings.HasSuffix(q.URL.Path, "/states") {
-			var from, to int
-			fmt.Sscanf(q.Header.Get("Range"), "bytes=%d-%d", &from, &to)
-			body = l.data[from:min(to+1, len(l.data))]
-			if sent++; sent > l.quick {
-				pause = l.pause
-			}
-		}
-		(&http.Response{
-			StatusCode: http.StatusPartialContent, ProtoMajor: 1, ProtoMinor: 1, ContentLength: int64(len(body)), Body: io.NopCloser(drip{bytes.NewReader(body), pause}),
-			Header: http.Header{"Tapestry-Size": {strconv.Itoa(len(l.data))}, "Tapestry-Hops": {"0"}, "Tapestry-Whole": {strconv.FormatBool(!l.fresh)}},
-		}).Write(s)
+	q, err := http.ReadRequest(bufio.NewReader(s))
+	if err != nil {
+		return
+	}
+	resp := &http.Response{
+		ProtoMajor: 1, ProtoMinor: 1,
+		Header: http.Header{"Tapestry-Size": {strconv.Itoa(len(l.data))}, "Tapestry-Hops": {"0"}, "Tapestry-Whole": {strconv.FormatBool(!l.fresh)}},
+	}
+	var from, to int64
+	fmt.Sscanf(q.Header.Get("Range"), "bytes=%d-%d", &from, &to)
+	session := &liarSession{liar: l, stream: s}
+	pause := session.noteRequest(from)
+	switch {
+	case q.Header.Get("Upgrade") == "tapestry-transfer":
+		resp.StatusCode = http.StatusSwitchingProtocols
+		resp.Write(s)
+		transfer.Server{Store: session}.Stream(ctx, tapestry.GUID{}, s)
+	case strings.HasSuffix(q.URL.Path, "/single"):
+		body := l.data[from:min(int(to)+1, len(l.data))]
+		resp.StatusCode = http.StatusPartialContent
+		resp.ContentLength = int64(len(body))
+		resp.Body = io.NopCloser(drip{bytes.NewReader(body), pause})
+		resp.Write(s)
+	default:
+		resp.StatusCode = http.StatusNotFound
+		resp.Write(s)
 	}
 }
+
+// A liarSession serves a liar's file on one stream.
+type liarSession struct {
+	*liar
+	stream   network.Stream
+	ctx      context.Context // of the transfer.Server
+	requests int
+}
+
+// noteRequest returns how long a part takes in the response to a request for the given offset.
+func (s *liarSession) noteRequest(offset int64) time.Duration {
+	if s.quitAt > 0 && offset == s.quitAt {
+		time.Sleep(time.Second) // bubble: that of the test
+		s.stream.Reset()
+	}
+	s.requests++
+	if s.requests <= s.quick {
+		return 0
+	}
+	return s.pause
+}
+
+func (s *liarSession) OpenObject(ctx context.Context, _ tapestry.GUID) (transfer.Object, error) {
+	s.ctx = ctx
+	o := transfer.Object{Data: s, Size: int64(len(s.data))}
+	if s.fresh {
+		o.Arriving = s
+	}
+	for state := range slices.Chunk(s.states, len(transfer.State{})) {
+		o.States = append(o.States, transfer.State(state))
+	}
+	return o, nil
+}
+
+func (s *liarSession) ReadAt(b []byte, offset int64) (int, error) {
+	if !job.Sleep(s.ctx, s.noteRequest(offset)*time.Duration(len(b))/blobs.PartSize) {
+		return 0, s.ctx.Err()
+	}
+	return copy(b, s.data[offset:]), nil
+}
+
+func (s *liarSession) ReadSome(_ context.Context, b []byte, offset int64) (int, error) {
+	return s.ReadAt(b[:min(len(b), 4<<10)], offset)
+}
+
+func (s *liarSession) State(ctx context.Context, _ int) (transfer.State, error) {
+	<-ctx.Done()
+	return transfer.State{}, ctx.Err()
+}
+
+func (s *liarSession) Close() error { return nil }
 
 // offer has a machine offer a file as a liar does.
 func (l *liar) offer(t *testing.T, m *machine, data []byte) {
@@ -96,9 +156,9 @@ func statesOf(t *testing.T, data []byte) []byte {
 	if err := blobs.ReadStates(states, bytes.NewReader(data), sha256.Sum256(data)); err != nil {
 		t.Fatal(err)
 	}
-	text, err := io.ReadAll(states.Text(t.Context(), blobs.Parts(int64(len(data)))-1))
-	if err != nil {
-		t.Fatal(err)
+	var text []byte
+	for _, state := range states.List()[:blobs.Parts(int64(len(data)))-1] {
+		text = append(text, state[:]...)
 	}
 	return text
 }

@@ -403,7 +403,7 @@ func TestPeerCannotGiveAnothersAddress(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for who, want := range map[*machine]int{all[1]: http.StatusPartialContent, all[2]: http.StatusBadRequest} {
+		for who, want := range map[*machine]int{all[1]: http.StatusSwitchingProtocols, all[2]: http.StatusBadRequest} {
 			s, err := all[1].node.OpenStreamTo(t.Context(), *host.InfoFromHost(all[0].host), tapestry.GUIDFromMultihash(name), mirror.App)
 			if err != nil {
 				t.Fatal(err)
@@ -413,7 +413,8 @@ func TestPeerCannotGiveAnothersAddress(t *testing.T) {
 				t.Fatal(err)
 			}
 			q := httptest.NewRequest(http.MethodGet, "http://mirror/"+hex.EncodeToString(sum[:]), nil)
-			q.Header.Set("Range", "bytes=0-1048575")
+			q.Header.Set("Range", "bytes=0--1")
+			q.Header.Set("Upgrade", "tapestry-transfer")
 			q.Header.Set("Tapestry-Peer", string(about))
 			if err := q.Write(s); err != nil {
 				t.Fatal(err)

@@ -1,36 +1,13 @@
 package mirror_test
 
 import (
-	"bytes"
-	"context"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/network"
-	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/mirror"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
-
-// quitter is a liar that resets a stream on any request for the second chunk.
-type quitter struct{ liar }
-
-func (q *quitter) Stream(ctx context.Context, g tapestry.GUID, s network.Stream) {
-	q.liar.Stream(ctx, g, quittingStream{s})
-}
-
-type quittingStream struct{ network.Stream }
-
-func (s quittingStream) Read(p []byte) (int, error) {
-	n, err := s.Stream.Read(p)
-	if bytes.Contains(p[:n], []byte("bytes=1048576-")) {
-		time.Sleep(time.Second) // bubble: that of the test
-		s.Reset()
-	}
-	return n, err
-}
 
 // The peer proves the last chunk, sends a forged first one, and leaves the rest to the origin.
 func TestLiarThatQuitsIsBanned(t *testing.T) {
@@ -40,9 +17,8 @@ func TestLiarThatQuitsIsBanned(t *testing.T) {
 		other := slices.Concat(layer(2, blobs.PartSize), data[blobs.PartSize:])
 		_, blob := origin.image("app", "latest", data)
 		all := cluster(t, 2, origin, nil)
-		q := &quitter{liar{data: other, states: slices.Concat(statesOf(t, other)[:3*32], statesOf(t, data)[3*32:])}}
+		q := liar{data: other, states: slices.Concat(statesOf(t, other)[:3*32], statesOf(t, data)[3*32:]), quitAt: blobs.PartSize}
 		q.offer(t, all[1], data)
-		all[1].node.Handle(mirror.App, q)
 		all[0].get("/v2/app/blobs/" + blob) // cut off
 		time.Sleep(10 * time.Second)
 		checkBody(t, "again", all[0].get("/v2/app/blobs/"+blob), data)
