@@ -15,7 +15,6 @@ var ErrNotAllowed = errors.New("the local copy may not be used for this request"
 type Copy struct {
 	Peer, Shared bool  // if neither, the copy is in the cache's own store
 	Partial      bool  // local and incomplete
-	Released     bool  // on a peer that speaks only the protocol of release 0.2.0
 	Size         int64 // as the holder claims; 0 if unknown
 	// Record returns a record of the peer (Config.Records). It is nil for a local copy.
 	Record func(ctx context.Context, kind string) ([]byte, error)

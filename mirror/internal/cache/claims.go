@@ -10,6 +10,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
@@ -64,7 +65,7 @@ type claimRequest struct {
 	By     peer.AddrInfo `json:"by"`
 	Over   bool          `json:"over,omitempty"` // By gives up the claim
 	Failed []tapestry.ID `json:"failed,omitempty"`
-	// Queue asks for a predecessor instead. Over is set too, so that an older root grants no claim.
+	// Queue asks for a predecessor instead. The protocol requires Over with it.
 	Queue bool   `json:"queue,omitempty"`
 	Zone  string `json:"zone,omitempty"` // of By, with Queue
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
@@ -33,8 +34,7 @@ func (d *download) request(ctx context.Context, p peer.AddrInfo, path string, mo
 	if d.local.private(d.digest) { // this machine would break the chain
 		mode = joinLeaf
 	}
-	// The range is empty, so that a peer that does not upgrade the stream sends no bytes yet. It
-	// excludes the peers that have their bytes from this machine.
+	// The range is empty. Its offset excludes the peers that have their bytes from this machine.
 	var want span
 	if path == bulkPath {
 		want.from = d.reach()
@@ -130,7 +130,7 @@ var emptyDigest = Digest(sha256.Sum256(nil))
 func (d *download) check(ctx context.Context, s *peerStream) error {
 	switch {
 	case s.size < 0 || (s.size == 0) != (d.digest == emptyDigest) || d.blob.checkSize(s.size) != nil,
-		s.size > maxBlob, !s.upgraded && s.length != 0:
+		s.size > maxBlob:
 		return fmt.Errorf("implausible response for a blob of %d bytes", s.size)
 	case !d.fits(s.size):
 		d.lackedRoom.Store(true)
@@ -161,7 +161,7 @@ func (d *download) allowed(ctx context.Context, s *peerStream) bool {
 		return true
 	}
 	ok := d.blob.Allow(ctx, Copy{
-		Peer: true, Released: !s.upgraded, Size: s.size,
+		Peer: true, Size: s.size,
 		Record: func(ctx context.Context, kind string) ([]byte, error) {
 			return d.peers.readRecord(ctx, s.peer, d.digest, kind)
 		},

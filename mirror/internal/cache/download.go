@@ -128,15 +128,15 @@ func (d *download) fromPeers(ctx context.Context, first *peerStream, r *round) e
 	d.senders.Store(first.peer.ID, true)
 	f := transfer.Forward{
 		Sum: d.digest, Size: first.size, States: convertStates[transfer.State](states), Sink: out,
-		Peers:   []transfer.Peer{d.newPeer(ctx, first.peer)},
+		Peers:   []transfer.Peer{d.newPeer(first.peer)},
 		Referee: d.sources,
 		Rivals:  func(ctx context.Context, pace transfer.Pace) []transfer.Rival { return d.rivals(ctx, first, pace) },
 		Buffer:  func() int64 { return max(peerBuffers/int64(d.peerDownloads.Load()), minPeerBuffer) },
 	}
-	f.Peers[0].Dial = func(context.Context, bool) (transfer.Conn, error) { return d.peers.conn(ctx, first, bulkPath), nil }
+	f.Peers[0].Dial = func(context.Context, bool) (transfer.Conn, error) { return streamConn{Stream: first.stream}, nil }
 	helpers := d.helpers(first, r)
 	for _, p := range helpers {
-		helper := d.newPeer(ctx, p)
+		helper := d.newPeer(p)
 		helper.Witness = !d.usable(p.ID) || (d.peers.inZone(first.peer.ID) && !d.peers.inZone(p.ID))
 		f.Peers = append(f.Peers, helper)
 	}
@@ -227,21 +227,21 @@ func (d *download) anyWhole(ctx context.Context, peers []peer.AddrInfo) bool {
 	}
 }
 
-// newPeer returns a peer whose connections end with ctx at the latest.
-func (d *download) newPeer(ctx context.Context, p peer.AddrInfo) transfer.Peer {
+// newPeer returns p as a source for package transfer.
+func (d *download) newPeer(p peer.AddrInfo) transfer.Peer {
 	counter := d.peers.counter(p.ID)
 	return transfer.Peer{
 		Name: string(p.ID), RTT: d.peers.rtt(p.ID),
-		Dial: func(dialCtx context.Context, bulk bool) (transfer.Conn, error) {
+		Dial: func(ctx context.Context, bulk bool) (transfer.Conn, error) {
 			path := singlePath
 			if bulk {
 				path = bulkPath
 			}
-			s, err := d.connectTo(job.WithoutQueuing(dialCtx), p, path, joinNow)
+			s, err := d.connectTo(job.WithoutQueuing(ctx), p, path, joinNow)
 			if err != nil {
 				return nil, err
 			}
-			return d.peers.conn(ctx, s, path), nil
+			return streamConn{Stream: s.stream}, nil
 		},
 		Replaceable: func(ctx context.Context) bool {
 			return d.anyWhole(ctx, d.peers.locate(ctx, d.digest, append(d.excluded.list(), tapestry.NodeIDFromPeer(p.ID))...))

@@ -68,14 +68,12 @@ type peerStream struct {
 	limiter *headerLimiter
 	in      *bufio.Reader
 
-	// From the first response.
-	body     io.Reader
-	length   int64 // of body
-	upgraded bool
-	record   bool  // the response is not about a blob
-	size     int64 // of the blob
-	hops     int
-	whole    bool
+	// From the response.
+	body   io.Reader
+	length int64 // of body
+	size   int64 // of the blob
+	hops   int
+	whole  bool
 }
 
 // A refusal is a response without data.
@@ -94,7 +92,7 @@ func (r *refusal) temporary() bool { return r.status == http.StatusServiceUnavai
 // follower returns the follower of a peer that refers to others.
 func (r *refusal) follower() peer.AddrInfo { return r.instead[len(r.instead)-1] }
 
-// dial opens a stream to p and sends the first request. header may be nil.
+// dial opens a stream to p and sends a request. header is nil unless it asks for an upgrade.
 func (c *peerClient) dial(ctx context.Context, p peer.AddrInfo, d Digest, path string, want span, header http.Header) (*peerStream, error) {
 	opening, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -144,7 +142,11 @@ func (s *peerStream) roundTrip(path string, want span, header http.Header) (*htt
 		return nil, err
 	}
 	s.limiter.left = math.MaxInt64
-	if resp.StatusCode == http.StatusPartialContent || (resp.StatusCode == http.StatusSwitchingProtocols && header != nil) {
+	success := http.StatusPartialContent
+	if header != nil {
+		success = http.StatusSwitchingProtocols
+	}
+	if resp.StatusCode == success {
 		return resp, s.stream.SetDeadline(time.Time{})
 	}
 	r := &refusal{status: resp.StatusCode, whole: resp.Header.Get(headerWhole) == "true", head: resp.Header.Get(headerHead) == "true"}
@@ -159,8 +161,7 @@ func (s *peerStream) readInfo(resp *http.Response) error {
 	size, sizeErr := strconv.ParseInt(resp.Header.Get(headerSize), 10, 64)
 	hops, hopsErr := strconv.Atoi(resp.Header.Get(headerHops))
 	s.size, s.hops, s.whole = size, min(max(hops, 0), maxHops), resp.Header.Get(headerWhole) == "true"
-	s.body, s.length, s.record = resp.Body, resp.ContentLength, resp.Header.Get(headerWhole) == ""
-	s.upgraded = resp.StatusCode == http.StatusSwitchingProtocols
+	s.body, s.length = resp.Body, resp.ContentLength
 	return errors.Join(sizeErr, hopsErr)
 }
 
@@ -180,7 +181,7 @@ func (c *peerClient) readAt(ctx context.Context, p peer.AddrInfo, d Digest, buf 
 
 // reportCorruption tells a peer that its copy may be damaged.
 func (c *peerClient) reportCorruption(p peer.AddrInfo, d Digest) {
-	if s, err := c.dial(c.group.Context(), p, d, corruptPath, span{}, nil); err == nil { // an older release
+	if s, err := c.dial(c.group.Context(), p, d, corruptPath, span{}, nil); err == nil { // The usual 204 counts as a refusal.
 		s.close()
 	}
 }
@@ -191,12 +192,4 @@ func (c *peerClient) counter(p peer.ID) Counter {
 		return c.fromZone
 	}
 	return c.fromElsewhere
-}
-
-// conn returns s as a connection for package transfer.
-func (c *peerClient) conn(ctx context.Context, s *peerStream, path string) transfer.Conn {
-	if s.upgraded {
-		return streamConn{Stream: s.stream}
-	}
-	return c.translate(ctx, s, path)
 }

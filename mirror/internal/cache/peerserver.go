@@ -14,6 +14,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 	"github.com/tapestry-dolr/tapestry/transfer"
@@ -81,15 +82,11 @@ type session struct {
 	shared   bool          // file is in a shared directory
 	admitted bool          // for bulkPath
 	follower bool
-	current  bool // the peer is not of an older release
 }
 
 func (s *session) close() {
 	if s.follower {
 		s.server.chains.leave(s.digest)
-	}
-	if s.admitted && !s.current {
-		s.server.verifier.noteTransfer(s.digest)
 	}
 	if s.file != nil {
 		s.file.Close()
@@ -163,6 +160,9 @@ func (s *session) parse(q *http.Request) (r peerRequest, err error) {
 	if r.want.from < 0 || r.want.to < r.want.from || guid(r.digest) != s.guid || r.from.ID != s.peer {
 		return r, errors.New("want a range, and the requester's own addresses")
 	}
+	if r.path == bulkPath && !r.upgrade {
+		return r, errors.New("want an upgrade")
+	}
 	return r, nil
 }
 
@@ -175,12 +175,12 @@ func (s *session) respond(ctx context.Context, q *http.Request) error {
 		s.server.verifier.noteCorruption(ctx, r.digest)
 		return s.refuse(http.StatusNoContent)
 	}
-	if r.path != bulkPath && r.path != singlePath && r.path != statesPath {
+	if r.path != bulkPath && r.path != singlePath {
 		return s.sendRecord(r.path[1:], r.digest)
 	}
 	if s.file == nil {
 		due := (*verification).due
-		if s.current = r.upgrade; s.current {
+		if r.upgrade {
 			due = (*verification).dueForPeer
 		}
 		if s.file, err = s.server.verifier.findVerified(ctx, r.digest, peerVerifyWait, s.server.local.findPublic, due); err != nil {
@@ -201,7 +201,7 @@ func (s *session) respond(ctx context.Context, q *http.Request) error {
 	if err != nil {
 		return s.refuse(http.StatusServiceUnavailable)
 	}
-	return s.send(ctx, r, size)
+	return s.send(r, size)
 }
 
 // admit returns http.StatusOK if the request can be served.
@@ -248,21 +248,18 @@ func (s *session) admit(ctx context.Context, r peerRequest) (status int, instead
 	return http.StatusOK, nil
 }
 
-// send upgrades the stream, or else sends states or bytes.
-func (s *session) send(ctx context.Context, r peerRequest, size int64) error {
+// send upgrades the stream, or else sends bytes.
+func (s *session) send(r peerRequest, size int64) error {
 	header := http.Header{
 		headerSize: {strconv.FormatInt(size, 10)}, headerWhole: {strconv.FormatBool(s.file.Whole())},
 		headerHops: {strconv.Itoa(s.server.chains.get(s.digest).hops)},
 	}
-	switch {
-	case r.upgrade:
+	if r.upgrade {
 		header.Set("Upgrade", upgradeProtocol)
 		if err := s.reply(http.StatusSwitchingProtocols, header, nil, 0); err != nil {
 			return err
 		}
 		return errUpgraded
-	case r.path == statesPath:
-		return s.sendStates(ctx, header, size)
 	}
 	if _, err := s.file.Seek(r.want.from, io.SeekStart); err != nil {
 		return err

@@ -8,8 +8,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 )
 
-// A stream between mirrors starts with HTTP/1.1 (docs/protocol/extensions.md §8.2). Unless one side
-// is of an older release, the first request upgrades it to the protocol of package transfer.
+// A stream between mirrors starts with HTTP/1.1 (docs/protocol/extensions.md §8.2). A download
+// upgrades it to the protocol of package transfer.
 
 const (
 	headerPeer  = "Tapestry-Peer"  // the requester's addresses, as JSON
@@ -27,7 +27,6 @@ const (
 const (
 	bulkPath    = ""         // chunks, for a peer that joins the chain
 	singlePath  = "/single"  // a few chunks, even from a server that has a follower
-	statesPath  = "/states"  // the hash states, for older releases
 	corruptPath = "/corrupt" // reports that the server has sent corrupt data
 )
 

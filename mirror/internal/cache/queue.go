@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
@@ -85,7 +86,7 @@ func (d *download) mayQueue() bool {
 
 // queue joins the queue for the blob, and returns a stream to the predecessor once that has data.
 // Without a predecessor it starts at a peer that has referred it in the round r. It returns nil if
-// the root has no queues, or if a peer fails or takes too long.
+// the root gives it no place, or if a peer fails or takes too long.
 func (d *download) queue(ctx context.Context, r *round) *peerStream {
 	d.queued = true
 	var at place

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
@@ -55,8 +56,7 @@ func (c *peerClient) readRecord(ctx context.Context, p peer.AddrInfo, d Digest, 
 	}
 	defer s.close()
 	defer context.AfterFunc(ctx, s.close)()
-	// Older releases take an unknown kind for a request for bytes.
-	if !s.record || s.length < 0 || s.length > maxRecord {
+	if s.length < 0 || s.length > maxRecord {
 		return nil, errors.New("the response is not a record")
 	}
 	return io.ReadAll(s.body)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
@@ -56,7 +57,7 @@ func (srv *peerServer) progressRecord(d Digest) ([]byte, bool) {
 	return text, err == nil
 }
 
-// progressOf asks a peer for its progress. Older releases do not report it.
+// progressOf asks a peer for its progress.
 func (c *peerClient) progressOf(ctx context.Context, p peer.AddrInfo, d Digest) (at progress, ok bool) {
 	text, err := c.readRecord(job.WithoutQueuing(ctx), p, d, progressKind)
 	if err != nil || json.Unmarshal(text, &at) != nil {

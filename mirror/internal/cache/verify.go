@@ -111,7 +111,7 @@ func (f *verifier) noteCorruption(ctx context.Context, d Digest) {
 	}
 }
 
-// noteTransfer records that a file was sent to a client, or to a peer of an older release.
+// noteTransfer records that a file was sent to a client.
 func (f *verifier) noteTransfer(d blobs.Digest) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -60,7 +60,7 @@ func (r *request) describe(ctx context.Context, copy cache.Copy) (c candidate, o
 		c.exposed = !r.gate.cfg.Private && c.Shared && !c.Known()
 	case !r.gate.cfg.Private:
 		c.exposed = true
-	case !c.Released:
+	default:
 		data, err := copy.Record(ctx, provenanceKind)
 		if err == nil {
 			c.Record, err = r.gate.parsePeerRecord(data)

@@ -137,7 +137,7 @@ func (g *Gate) latest(ctx context.Context, n responses.Name, timeout time.Durati
 	asked := time.Now()
 	for _, data := range g.Cache.AskPeers(ctx, n.Digest, responseKind) {
 		if r, ok := responses.ParseShared(data, asked); ok && g.responses.Valid(r.Response) && (!found || r.Time.After(best.Time)) {
-			best, found = Result{Response: r.Response, legacy: !r.Provenance}, true
+			best, found = Result{Response: r.Response}, true
 		}
 	}
 	return best, found

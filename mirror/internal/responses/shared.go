@@ -12,7 +12,7 @@ type Shared struct {
 	Age time.Duration `json:"age"`
 	// Clock is the time of the response on the peer's clock.
 	Clock time.Time `json:"time"`
-	// Provenance is false in the responses of a release that kept none.
+	// Provenance is always true, as the protocol requires.
 	Provenance bool `json:"provenance"`
 }
 
