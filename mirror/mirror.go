@@ -30,18 +30,6 @@ import (
 // App is the application under which blobs are published.
 const App tapestry.AppID = "mirror"
 
-// OriginError is an origin's unsuccessful response.
-//
-// Deprecated: No function returns it. Clients get such responses over HTTP.
-type OriginError struct {
-	Status int
-	Header http.Header
-	Text   []byte
-}
-
-// Error returns the status and body of the response.
-func (e *OriginError) Error() string { return (*origin.Error)(e).Error() }
-
 // Mirror is an http.Handler for the clients on this machine. See the package comment.
 type Mirror struct {
 	Claims

@@ -105,8 +105,11 @@ func (l *Download) SetSize(size int64) error {
 func (l *Download) Write(b []byte) (written int, err error) {
 	for len(b) > 0 && err == nil {
 		var n int
-		n, err = l.Try(b[:min(int64(len(b)), PartSize-l.have%PartSize)])
-		l.Accept()
+		n, err = l.put(b[:min(int64(len(b)), PartSize-l.have%PartSize)])
+		if n > 0 {
+			l.hash.Write(b[:n])
+		}
+		l.accept()
 		b, written = b[n:], written+n
 	}
 	return written, err
@@ -114,7 +117,7 @@ func (l *Download) Write(b []byte) (written int, err error) {
 
 // Complete reports whether the bytes written so far are the whole blob, and if so sets the size.
 func (l *Download) Complete() (bool, error) {
-	if err := l.reread(); err != nil || !l.Right() {
+	if err := l.reread(); err != nil || !l.hasDigest() {
 		return false, err
 	}
 	l.change(func() { l.size = l.have })
@@ -161,7 +164,7 @@ func (l *Download) check() error {
 	if err := l.reread(); err != nil {
 		return err
 	}
-	if !l.Right() {
+	if !l.hasDigest() {
 		return ErrWrong
 	}
 	return nil

@@ -8,8 +8,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
-// ErrNotAllowed reports that Blob.Allow has rejected the local copy.
-var ErrNotAllowed = errors.New("the local copy may not be used for this request")
+// errNotAllowed reports that Blob.Allow has rejected the local copy.
+var errNotAllowed = errors.New("the local copy may not be used for this request")
 
 // A Copy describes bytes of a blob that do not come from its origin.
 type Copy struct {
@@ -45,7 +45,7 @@ func (dl *downloader) allowLocal(ctx context.Context, b Blob, file *blobs.Reader
 			file.Close()
 		}
 	}
-	return nil, ErrNotAllowed
+	return nil, errNotAllowed
 }
 
 // allowUnfinished reports whether a download for b may continue an interrupted one, if any.

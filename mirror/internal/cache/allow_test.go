@@ -21,7 +21,7 @@ func TestRejectedLeftoverStartsNoDownload(t *testing.T) {
 	}
 	b := Blob{Digest: d, Allow: func(context.Context, Copy) bool { return false }, Started: func() { t.Fatal("Started was called") }}
 	for _, transient := range []bool{false, true} {
-		if _, err := (&downloader{local: &inventory{store: store}}).start(t.Context(), b, transient); !errors.Is(err, ErrNotAllowed) {
+		if _, err := (&downloader{local: &inventory{store: store}}).start(t.Context(), b, transient); !errors.Is(err, errNotAllowed) {
 			t.Errorf("transient %v: %v", transient, err)
 		}
 	}

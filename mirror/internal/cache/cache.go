@@ -33,8 +33,8 @@ var (
 var (
 	// ErrNotFound reports that a blob without an Origin is neither here nor on a peer.
 	ErrNotFound = errors.New("neither this mirror nor a peer has the file")
-	// ErrSize reports that a blob does not have the size in Blob.Size.
-	ErrSize = errors.New("the file does not have the expected size")
+	// errSize reports that a blob does not have the size in Blob.Size.
+	errSize = errors.New("the file does not have the expected size")
 	// ErrTooLarge reports that a blob exceeds the limit of ReadAll.
 	ErrTooLarge = errors.New("the file is too large")
 
@@ -73,7 +73,7 @@ type Blob struct {
 	ListSet func(context.Context) ([]Member, error)
 
 	// Allow, if not nil, decides whether a copy may be used. A rejected local copy causes
-	// ErrNotAllowed, and a rejected peer is skipped. It may be called after the request has ended.
+	// errNotAllowed, and a rejected peer is skipped. It may be called after the request has ended.
 	Allow func(context.Context, Copy) bool
 	// Started, if not nil, is called if this request starts a download, before the download is
 	// visible to others. Done is called once that download is verified, before its last byte is

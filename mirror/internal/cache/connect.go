@@ -136,7 +136,7 @@ func (d *download) check(ctx context.Context, s *peerStream) error {
 		d.lackedRoom.Store(true)
 		return fmt.Errorf("no room for a blob of %d bytes", s.size)
 	case !d.allowed(ctx, s):
-		return ErrNotAllowed
+		return errNotAllowed
 	}
 	return nil
 }

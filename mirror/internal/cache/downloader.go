@@ -124,7 +124,7 @@ func (dl *downloader) start(ctx context.Context, b Blob, transient bool) (*blobs
 		return nil, fs.ErrExist
 	}
 	if !ok {
-		return nil, ErrNotAllowed
+		return nil, errNotAllowed
 	}
 	if dl.local.otherUnfinished(b.Digest, accepted) {
 		return nil, fs.ErrExist

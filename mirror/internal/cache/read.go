@@ -113,7 +113,7 @@ func (c *Cache) Put(d Digest, data []byte) error {
 
 func (b Blob) checkSize(size int64) error {
 	if b.Size != 0 && size >= 0 && size != b.Size {
-		return fmt.Errorf("%w: %d bytes, want %d", ErrSize, size, b.Size)
+		return fmt.Errorf("%w: %d bytes, want %d", errSize, size, b.Size)
 	}
 	return nil
 }

@@ -56,7 +56,7 @@ func (c *Cache) ServeVersion(w http.ResponseWriter, r *http.Request, v Version) 
 	if size, err := body.Size(); err != nil {
 		return err
 	} else if size != v.Size {
-		return ErrSize
+		return errSize
 	}
 	v.Begun()
 	rest := &fallbackReader{Reader: body, open: func(at int64) (io.ReadCloser, int64, error) {
@@ -221,7 +221,7 @@ func (e *election) follow(ctx context.Context) error {
 	defer context.AfterFunc(ctx, s.close)()
 	if s.size != size {
 		e.excluded.add(e.holder.ID)
-		return ErrSize
+		return errSize
 	}
 	if err := e.file.SetSize(size); err != nil {
 		return err

@@ -67,7 +67,7 @@ func EndToEnd(h http.Header) http.Header {
 // personal, unless it is public, or has a lifetime or a validator.
 func Storable(response http.Header) bool {
 	_, lifetime := Freshness(response)
-	personal := response.Get("Set-Cookie") != "" && !MarkedPublic(response) && lifetime == 0 && Validator(response)+WeakTag(response) == ""
+	personal := response.Get("Set-Cookie") != "" && !markedPublic(response) && lifetime == 0 && Validator(response)+WeakTag(response) == ""
 	endless := strings.HasPrefix(response.Get("Content-Type"), "text/event-stream")
 	return !personal && !endless && !hasDirective(response, "no-store", "private") && !slices.Contains(list(response, "Vary"), "*")
 }
@@ -77,13 +77,13 @@ func Public(response http.Header) bool {
 	return hasDirective(response, "public", "s-maxage", "must-revalidate")
 }
 
-// MarkedPublic reports whether a response has the directive public itself.
-func MarkedPublic(response http.Header) bool { return hasDirective(response, "public") }
+// markedPublic reports whether a response has the directive public itself.
+func markedPublic(response http.Header) bool { return hasDirective(response, "public") }
 
 // Impersonal reports whether a response has the same bytes for all clients that get its validator.
 // A date cannot show that, and some servers derive the entity tags of personal files from the date.
 func Impersonal(response http.Header) bool {
-	return MarkedPublic(response) && response.Get("Etag") != "" && Validator(response) != ""
+	return markedPublic(response) && response.Get("Etag") != "" && Validator(response) != ""
 }
 
 // MustRevalidate reports whether a stale response is forbidden even during an outage.

@@ -27,7 +27,7 @@ type Config struct {
 	// Named reports whether the operator has listed the host of a URL without a wildcard. It is
 	// required for the requests of remote clients.
 	Named func(*url.URL) bool
-	// Offline makes every request fail with ErrOffline.
+	// Offline makes every request fail with errOffline.
 	Offline bool
 	// Transport, if not nil, replaces the built-in transports and their TLS settings.
 	Transport http.RoundTripper
@@ -142,7 +142,7 @@ type Request struct {
 // Do sends a request. If the origin responds with anything but a success, the error is an *Error.
 func (c *Client) Do(ctx context.Context, q Request) (*http.Response, error) {
 	if c.cfg.Offline {
-		return nil, ErrOffline
+		return nil, errOffline
 	}
 	r, err := http.NewRequestWithContext(ctx, q.Method, q.URL, bytes.NewReader(q.Body))
 	if err != nil {

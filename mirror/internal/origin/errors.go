@@ -43,8 +43,8 @@ var (
 	ErrRedirected = errors.New("after a redirect")
 	// ErrUncacheable reports a valid response that the mirror can only relay.
 	ErrUncacheable = errors.New("the response cannot be cached")
-	// ErrOffline is the result of every request of an offline client.
-	ErrOffline = errors.New("the mirror is offline and does not have this content")
+	// errOffline is the result of every request of an offline client.
+	errOffline = errors.New("the mirror is offline and does not have this content")
 )
 
 // Status returns the HTTP status of err, or 0 if err is not an origin's response.

@@ -51,7 +51,7 @@ func (f Forwarder) RoundTrip(r *http.Request) (*http.Response, error) {
 func (f Forwarder) transport(host string) (http.RoundTripper, error) {
 	c := f.Client
 	if c.cfg.Offline {
-		return nil, ErrOffline
+		return nil, errOffline
 	}
 	if c.cfg.Transport != nil || f.Identified || !c.Identifies(host) {
 		return c.transport(host)

@@ -68,7 +68,7 @@ func (c *Client) OpenTunnel(ctx context.Context, target *url.URL, r *http.Reques
 	t, ip := c.network(), net.ParseIP(target.Hostname())
 	switch {
 	case c.cfg.Offline:
-		return nil, ErrOffline
+		return nil, errOffline
 	case t == nil || t.DialContext == nil:
 		return nil, errors.New("a tunnel needs a Config.Transport that is an *http.Transport with DialContext")
 	case ip.IsLinkLocalUnicast() || ip.IsUnspecified():
