@@ -85,7 +85,7 @@ func newHistory(t *testing.T, seed uint64) *history {
 	h := &history{t: t, rng: rand.New(rand.NewPCG(seed, 1)), base: layer(0, 70_000), model: newAccessModel(seed%3 != 1), valid: map[reader]bool{}}
 	q := drawQuirks(h.rng)
 	q.Pause = 0
-	q.TokenLife = pick(h.rng, []time.Duration{0, 20 * time.Second})
+	q.TokenTTL = pick(h.rng, []time.Duration{0, 20 * time.Second})
 	signed := seed%4 == 0 // tokens outlive a revocation
 	q.Tokens = q.Tokens || signed
 	t.Logf("%+v; private overlay: %v; signed tokens: %v", q, h.model.privateOverlay, signed)

@@ -93,7 +93,7 @@ const (
 	PreheatFailed       PreheatState = "failed"
 	PreheatRefused      PreheatState = "refused"      // the node does not do this for other nodes
 	PreheatNoMirror     PreheatState = "no_mirror"    // the node has no mirror, which is not a failure
-	PreheatUnsupported  PreheatState = "unsupported"  // the node runs a release without preheating
+	PreheatUnsupported  PreheatState = "unsupported"  // the node handles Claims without DeclinePreheat
 	PreheatUnresponsive PreheatState = "unresponsive" // the outcome is unknown
 )
 

@@ -203,7 +203,7 @@ func (p *preheatPoller) classify(ctx context.Context, id tapestry.ID) (PreheatRe
 	case errors.Is(err, tapestry.ErrNoHandler):
 		return PreheatResult{Node: id, State: PreheatNoMirror}, nil
 	case err == nil, errors.As(err, new(tapestry.HandlerError)):
-		return PreheatResult{Node: id, State: PreheatUnsupported, Reason: "the node runs an older release"}, nil
+		return PreheatResult{Node: id, State: PreheatUnsupported, Reason: "the node handles claims, but not preheating"}, nil
 	}
 	return PreheatResult{}, err
 }

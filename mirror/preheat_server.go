@@ -60,7 +60,7 @@ type refusal string
 func (r refusal) Error() string { return string(r) }
 
 // DeclinePreheat makes a node without a mirror report that fact to [Mirror.Preheat]. Otherwise a
-// node that handles [Claims] is taken for an older release.
+// node that handles [Claims] is reported as [PreheatUnsupported].
 func DeclinePreheat(node *tapestry.Node) {
 	node.HandleMerge(preheatApp, resultMerger{})
 	node.Handle(preheatApp, tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) {

@@ -178,8 +178,8 @@ func TestRefusalFoundOnPeerIsKept(t *testing.T) {
 	})
 }
 
-// A refusal overrides a peer's grant from a clock that is ahead, and a public grant of 0.2.0.
-func TestRefusalOverridesOlderReleasesGrants(t *testing.T) {
+// A refusal overrides a peer's grant from a clock that is ahead, and a public grant migrated from 0.2.0.
+func TestRefusalOverridesStoredGrants(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ grant, password string }{
 		{`"origin":"reg.example","scope":"reg.example/private/app","time":"2100-01-01T00:00:00Z"`, ""},

@@ -30,7 +30,7 @@ type quirks struct {
 	Chunked        bool          // no Content-Length for GET
 	IgnoreRange    bool          // 200 for range requests
 	Storage        string        // the URL to which blobs are redirected, signed for GET only
-	TokenLife      time.Duration // after which a token gets 400; 0 for never
+	TokenTTL       time.Duration // after which a token gets 400; 0 for never
 	Pause          time.Duration
 	CutAfter       int // bytes of a response after which the connection breaks; 0 for never
 }
@@ -221,7 +221,7 @@ func (f *fakeRegistry) serve(w http.ResponseWriter, r *http.Request) (isBlob boo
 		repo := strings.TrimSuffix(strings.TrimPrefix(scope, "repository:"), ":pull")
 		allowed := f.signedRights != nil && f.signedRights(repo, authorization)
 		f.tokens["Bearer "+token] = fakeToken{authorization, scope, time.Now(), allowed}
-		fmt.Fprintf(w, `{"token":%q,"expires_in":%.0f}`, token, cmp.Or(f.TokenLife, time.Hour).Seconds())
+		fmt.Fprintf(w, `{"token":%q,"expires_in":%.0f}`, token, cmp.Or(f.TokenTTL, time.Hour).Seconds())
 		return false
 	}
 	parts := fakePath.FindStringSubmatch(r.URL.Path)
@@ -246,7 +246,7 @@ func (f *fakeRegistry) admit(w http.ResponseWriter, r *http.Request, repo, kind 
 	forbidden := (f.allPrivate || strings.HasPrefix(repo, "private/")) && (f.revoked || password != aliceBasic)
 	switch {
 	case f.Tokens && !validToken:
-	case validToken && f.TokenLife > 0 && time.Since(token.issued) > f.TokenLife:
+	case validToken && f.TokenTTL > 0 && time.Since(token.issued) > f.TokenTTL:
 		ociError(w, http.StatusBadRequest, "DENIED")
 		return false
 	case password == "" && f.quotaExhausted:

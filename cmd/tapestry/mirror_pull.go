@@ -32,8 +32,8 @@ Only this node gets your credentials (Docker's config.json or HF_TOKEN); others 
 --mirror-credentials. In an open overlay, they pull only public content from well-known or
 listed registries, and do not pin it. A URL is requested without credentials.
 
-Exits with 1 if a node failed, refused or runs an older release, otherwise with 4 if one timed
-out. Nodes without a mirror are ignored.`,
+Exits with 1 if a node failed, refused or does not support preheating, otherwise with 4 if one
+timed out. Nodes without a mirror are ignored.`,
 		Example: `  tapestry mirror pull ghcr.io/org/app:1.0 --everywhere
   tapestry mirror pull hf://org/model@v2 --zone eu --include '*.gguf' --pin`,
 		Args: cobra.ExactArgs(1),

@@ -11,7 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 )
 
-// pinsDir holds an empty file for each pinned blob. Older releases ignore it.
+// pinsDir holds an empty file for each pinned blob.
 const pinsDir = "pinned"
 
 func (s *Store) pinPath(d Digest) string { return filepath.Join(s.folder, pinsDir, d.String()) }

@@ -78,9 +78,9 @@ type download struct {
 	witnesses []peer.AddrInfo // of transfers that were given up as slow; they check later ones
 
 	// Races against the current source.
-	winner  peer.AddrInfo       // of the latest race, until it is asked
-	surveys int                 // number of peers that have been considered as rivals
-	crawl   transfer.CrawlWatch // of the origin
+	winner     peer.AddrInfo       // of the latest race, until it is asked
+	considered int                 // number of peers that have been considered as rivals
+	crawl      transfer.CrawlWatch // of the origin
 }
 
 func (d *download) run(ctx context.Context) (err error) {

@@ -83,8 +83,8 @@ func (d *download) rivals(ctx context.Context, first *peerStream, pace transfer.
 		return !d.usable(p.ID) || slices.Contains(pace.Peers, string(p.ID))
 	})
 	if len(others) > 0 {
-		d.surveys++
-		p := others[(d.surveys-1)%len(others)]
+		d.considered++
+		p := others[(d.considered-1)%len(others)]
 		if at, ok := d.progressOf(ctx, p); ok && d.pullsAway(at, pace) {
 			rivals = append(rivals, d.peerRival(p, d.peers.inZone(first.peer.ID) && !d.peers.inZone(p.ID)))
 		}

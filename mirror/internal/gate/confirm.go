@@ -77,7 +77,7 @@ func (g *Gate) startConfirmation(manifest Content, consent Consent, parts PartsF
 		absent := false
 		for delay := confirmRetry; ctx.Err() == nil; delay *= 2 {
 			c := &confirmation{gate: g, credential: consent.Credential, pulled: consent.Time, parts: parts, seen: map[blobs.Digest]bool{}}
-			c.walk(ctx, manifest, maxIndexDepth)
+			c.visit(ctx, manifest, maxIndexDepth)
 			absent = c.absent.Load()
 			if !c.failed.Load() && c.listed > 0 {
 				g.confirmed.Put(key, public)
@@ -105,7 +105,7 @@ func (g *Gate) awaitIdle(ctx context.Context, a Access) {
 	}
 }
 
-func (c *confirmation) walk(ctx context.Context, manifest Content, depth int) {
+func (c *confirmation) visit(ctx context.Context, manifest Content, depth int) {
 	if depth == 0 || ctx.Err() != nil || c.seen[manifest.Digest] || !c.stored(manifest.Digest) {
 		return
 	}
@@ -131,7 +131,7 @@ func (c *confirmation) walk(ctx context.Context, manifest Content, depth int) {
 	}
 	wg.Wait()
 	for _, m := range manifests {
-		c.walk(ctx, m, depth-1)
+		c.visit(ctx, m, depth-1)
 	}
 }
 

@@ -47,7 +47,7 @@ type Consent struct {
 
 	inherited bool // the consent is for a manifest that names the content
 	stale     bool // the origin is unavailable
-	legacy    bool
+	migrated  bool
 	public    time.Time // as in Result
 	// existed accepts the tokens that are newer than the content.
 	existed origin.Freshness
@@ -82,7 +82,7 @@ func (g *Gate) ExtendConsent(a Access, consent Consent, d blobs.Digest, size int
 		g.named.Put(key, consent.Time)
 	}
 	g.extended.Put(key, Consent{
-		Credential: consent.Credential, Time: consent.Time, Size: size, inherited: true, stale: consent.stale, legacy: consent.legacy,
+		Credential: consent.Credential, Time: consent.Time, Size: size, inherited: true, stale: consent.stale, migrated: consent.migrated,
 		existed: origin.Since(consent.Time),
 	})
 }
@@ -112,7 +112,7 @@ func (g *Gate) inheritConsent(c *Content, consume bool) {
 
 // stillApplies reports whether an earlier consent may be inherited despite the refusals since then.
 func (g *Gate) stillApplies(a Access, earlier Consent) bool {
-	ignoresRefusals := earlier.stale && !earlier.legacy
+	ignoresRefusals := earlier.stale && !earlier.migrated
 	return ignoresRefusals || !g.refusedHere(g.subject(a, earlier.Credential), earlier.Time)
 }
 

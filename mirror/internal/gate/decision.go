@@ -14,8 +14,7 @@ import (
 )
 
 // A machine stores the origin's latest decision about a principal in a scope: a refusal or an
-// admission. They have separate keys, because release 0.3.0 takes any response under refusalKey for
-// a refusal. See ADR 71.
+// admission. They have separate keys, and any response under refusalKey is a refusal. See ADR 71.
 
 func refusalKey(scope string) responses.Key   { return responses.Key{Method: "REFUSAL", URL: scope} }
 func admissionKey(scope string) responses.Key { return responses.Key{Method: "ADMISSION", URL: scope} }

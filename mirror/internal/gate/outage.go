@@ -93,7 +93,7 @@ func (r *request) allowUnrecorded(ctx context.Context, c candidate) bool {
 		return c.Pending.Origin == r.originID() && r.holds(ctx, credentials, *c.Pending)
 	case c.Known():
 		return false
-	case g.cfg.Origin.Offline, r.recalled.legacy:
+	case g.cfg.Origin.Offline, r.recalled.migrated:
 		return true // in a release without provenance, a tag vouched for all parts of its image
 	}
 	partialInOpenOverlay := c.Partial && !g.cfg.Private && c.Pending != nil
@@ -107,8 +107,8 @@ func (r *request) refused(ctx context.Context, credentials []origin.Credential) 
 	})
 }
 
-// readers is the principal of the responses that all readers of a scope may have. Older releases
-// take an Authorization header for a principal, so it must not be a valid header value.
+// readers is the principal of the responses that all readers of a scope may have. A response may be
+// stored under an Authorization header (migrate_cache.go), so this must not be a valid header value.
 const readers provenance.Principal = "readers\n"
 
 // lookup returns the latest stored response for key that the client may have. A success for one of
@@ -155,7 +155,7 @@ func (g *Gate) lookupOwn(ctx context.Context, a Access, c origin.Credential, key
 	s := g.subject(a, c)
 	r, ok := g.latestOrPinned(ctx, key.For(string(s.Principal)), peerTimeout)
 	if !ok {
-		r, ok = g.lookupLegacy(c, key)
+		r, ok = g.lookupByHeader(c, key)
 	}
 	if !ok || g.suspended(ctx, s, r.Time) {
 		return Result{}

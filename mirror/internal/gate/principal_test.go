@@ -8,7 +8,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
 )
 
-// Principals are persisted, and shared with mirrors of other releases.
+// Principals are persisted, and shared with other mirrors.
 func TestPrincipalOfPasswordIsStable(t *testing.T) {
 	g := &Gate{principals: recent.NewLRU[principalKey, provenance.Principal](1), deriving: make(chan struct{}, 1)}
 	const want = "04ce37bfe50a40000f6d3cba4ecfedd80cae916dfd7cfbc137ac8529a666b4bb"

@@ -67,8 +67,8 @@ type Result struct {
 	Credential origin.Credential
 	// Stale means that the response is a stored one.
 	Stale bool
-	// legacy means that a release without provenance stored it.
-	legacy bool
+	// migrated means that release 0.2.0, which kept no provenance, stored it (migrate_cache.go).
+	migrated bool
 	// public is when an anonymous request has had the same result, if Credential is not anonymous.
 	public      time.Time
 	classifying <-chan struct{} // closed when public can be set; may be nil
@@ -78,7 +78,7 @@ func (r Result) success() bool { return r.Status < http.StatusBadRequest }
 
 // Consent returns the origin's consent that r implies.
 func (r Result) Consent() Consent {
-	return Consent{Credential: r.Credential, Time: r.Time, stale: r.Stale, legacy: r.legacy, public: r.public}
+	return Consent{Credential: r.Credential, Time: r.Time, stale: r.Stale, migrated: r.migrated, public: r.public}
 }
 
 // ErrStored marks an *origin.Error that is a stored response.

@@ -230,7 +230,7 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	resp, err := x.roundTrip(r)
 	if err == nil && x.token.fetching && resp.StatusCode == http.StatusOK {
-		if err := x.token.readLifetime(resp); err != nil {
+		if err := x.token.readTTL(resp); err != nil {
 			return nil, err
 		}
 	}

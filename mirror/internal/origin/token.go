@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// defaultTokenLifetime is what the token specification prescribes if expires_in is missing.
-	defaultTokenLifetime = time.Minute
-	maxTokenLifetime     = 24 * time.Hour
-	maxTokenResponse     = 128 << 10
+	// defaultTokenTTL is what the token specification prescribes if expires_in is missing.
+	defaultTokenTTL  = time.Minute
+	maxTokenTTL      = 24 * time.Hour
+	maxTokenResponse = 128 << 10
 )
 
 // tokenCache adds age and expiry to the cache of oras-go, which keeps a token until the registry
@@ -69,7 +69,7 @@ type tokenUse struct {
 	store    *tokenStore
 	reused   bool // the latest token is from an earlier request
 	fetching bool // round trips go to the token service
-	lifetime time.Duration
+	ttl      time.Duration
 }
 
 // GetToken implements auth.Cache.
@@ -89,37 +89,37 @@ func (u *tokenUse) Set(ctx context.Context, host string, scheme auth.Scheme, key
 		u.fetching = false
 		if err == nil && scheme == auth.SchemeBearer {
 			// The margin lets the last request reach the registry in time.
-			u.store.useUntil(u.tokenCache, requested.Add(u.lifetime-u.lifetime/10))
+			u.store.useUntil(u.tokenCache, requested.Add(u.ttl-u.ttl/10))
 		}
 		return token, err
 	})
 }
 
-// readLifetime takes the token's lifetime from a response of the token service, whose body it
+// readTTL takes the token's lifetime from a response of the token service, whose body it
 // replaces with a copy.
-func (u *tokenUse) readLifetime(resp *http.Response) error {
+func (u *tokenUse) readTTL(resp *http.Response) error {
 	body := resp.Body
 	defer body.Close()
 	defer time.AfterFunc(responseTimeout, func() { body.Close() }).Stop()
 	data, err := io.ReadAll(io.LimitReader(body, maxTokenResponse))
 	resp.Body = io.NopCloser(bytes.NewReader(data))
-	u.lifetime = tokenLifetime(data)
+	u.ttl = tokenTTL(data)
 	return err
 }
 
-// tokenLifetime ignores issued_at, which depends on the clock of the token service.
-func tokenLifetime(response []byte) time.Duration {
+// tokenTTL ignores issued_at, which depends on the clock of the token service.
+func tokenTTL(response []byte) time.Duration {
 	var token struct {
 		ExpiresIn json.Number `json:"expires_in"`
 	}
 	if json.Unmarshal(response, &token) != nil {
-		return defaultTokenLifetime
+		return defaultTokenTTL
 	}
 	seconds, err := token.ExpiresIn.Float64()
 	if err != nil || seconds <= 0 {
-		return defaultTokenLifetime
+		return defaultTokenTTL
 	}
-	return time.Duration(min(seconds, maxTokenLifetime.Seconds()) * float64(time.Second))
+	return time.Duration(min(seconds, maxTokenTTL.Seconds()) * float64(time.Second))
 }
 
 // sendWithToken sends r through client. If the registry rejects a token from an earlier request, it

@@ -41,8 +41,8 @@ type Record struct {
 	Origins []string `json:"origins,omitempty"`
 	// Locations are at those origins, least recently confirmed first.
 	Locations []Location `json:"locations,omitempty"`
-	// Grants are from those origins, oldest first. Release 0.3.0 reads them too, so they never
-	// include those of a suspended principal.
+	// Grants are from those origins, oldest first. They never include those of a suspended
+	// principal.
 	Grants []Grant `json:"grants,omitempty"`
 	// Dormant are the grants of credentials that have been refused. They apply again once the origin
 	// consents.

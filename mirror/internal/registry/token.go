@@ -24,9 +24,9 @@ const (
 	tokenPath = "/v2/token"
 	// tokenPrefix starts the mirror's tokens. The rest is the credential as base64url-encoded JSON.
 	tokenPrefix = "tapestry."
-	// tokenLifetime is in seconds. Clients want one, but a token does not expire.
-	tokenLifetime = 3600
-	maxTokenForm  = 64 << 10
+	// tokenTTL is in seconds. Clients want one, but a token does not expire.
+	tokenTTL     = 3600
+	maxTokenForm = 64 << 10
 )
 
 // unchallenged reports whether the client may be withholding its credentials.
@@ -122,7 +122,7 @@ func serveToken(w http.ResponseWriter, r *http.Request) {
 		Token       string `json:"token"`
 		AccessToken string `json:"access_token"`
 		ExpiresIn   int    `json:"expires_in"`
-	}{token, token, tokenLifetime})
+	}{token, token, tokenTTL})
 }
 
 // credential returns the client's credential, and whether it came in one of the mirror's tokens.

@@ -45,7 +45,7 @@ func (u *request) versionName(e representation) blobs.Digest {
 	switch {
 	case httpcache.Impersonal(e.Header):
 		return u.nameOf(versionRecord, u.anonymous, e.identity())
-	case wasConfusable(e.Header): // Older releases offer personal files under the anonymous name.
+	case wasConfusable(e.Header): // A stored record without the suffix may be wrong; see migrate_personal.go.
 		return u.nameOf(versionRecord, u.principal, e.identity()+"own")
 	}
 	return u.nameOf(versionRecord, u.principal, e.identity())

@@ -32,7 +32,7 @@ type representation struct {
 	Lifetime time.Duration `json:"lifetime,omitempty"`
 	// Credentialed means that the origin may refuse an anonymous request.
 	Credentialed bool `json:"credentialed,omitempty"`
-	// Format is 0 up to release 0.9.0, and only release 0.8.0 sets Checked; see compat_personal.go.
+	// Format is 0 up to release 0.9.0, and only release 0.8.0 sets Checked; see migrate_personal.go.
 	Format  int  `json:"format,omitempty"`
 	Checked bool `json:"checked,omitempty"`
 

@@ -49,12 +49,12 @@ func (g *Gate) migrate(parts func(manifest []byte) []blobs.Digest) {
 	}
 }
 
-// lookupLegacy returns a response that is stored under the Authorization header, in place of a
+// lookupByHeader returns a response that is stored under the Authorization header, in place of a
 // principal. No principal has the prefix of such a header.
-func (g *Gate) lookupLegacy(c origin.Credential, key responses.Key) (Result, bool) {
+func (g *Gate) lookupByHeader(c origin.Credential, key responses.Key) (Result, bool) {
 	if !strings.HasPrefix(c.Authorization, "Basic ") && !strings.HasPrefix(c.Authorization, "Bearer ") {
 		return Result{}, false
 	}
 	r, ok := g.responses.Get(key.For(c.Authorization))
-	return Result{Response: r, legacy: true}, ok
+	return Result{Response: r, migrated: true}, ok
 }
