@@ -1,4 +1,4 @@
-// Package lru hides the types of golang-lru behind an interface.
+// Package lru hides the types of golang-lru behind an interface, and instantiates them only once.
 //
 // The compiler instantiates the methods of a generic type in every package that can reach it, even
 // through unexported fields. With the concrete types, that is thousands of functions in each
@@ -29,7 +29,15 @@ func New[K comparable, V any](size int) (Cache[K, V], error) { return NewWithEvi
 
 // NewWithEvict is like New, but calls evicted for each entry that leaves the cache.
 func NewWithEvict[K comparable, V any](size int, evicted func(K, V)) (Cache[K, V], error) {
-	return lru.NewWithEvict(size, evicted)
+	var onEvict func(k, v any)
+	if evicted != nil {
+		onEvict = func(k, v any) { evicted(unbox[K](k), unbox[V](v)) }
+	}
+	c, err := lru.NewWithEvict(size, onEvict)
+	if err != nil {
+		return nil, err
+	}
+	return boxed[K, V]{c}, nil
 }
 
 // DeleteFunc removes the entries for which del returns true. It is not atomic.
