@@ -12,9 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/knadh/koanf/providers/confmap"
-	"github.com/knadh/koanf/v2"
-
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/setting"
@@ -45,9 +42,8 @@ func Load(src Sources) (Config, error) {
 
 // load is Load with a given config file, which must exist if it is named.
 func (src Sources) load(file string, named bool) (Config, error) {
-	k := koanf.New(".")
-	defaults, err := src.defaults()
-	if err = errors.Join(err, k.Load(confmap.Provider(defaults, ""), nil)); err != nil {
+	merged, err := src.defaults()
+	if err != nil {
 		return Config{}, err
 	}
 	var inFile fileSettings
@@ -71,12 +67,10 @@ func (src Sources) load(file string, named bool) (Config, error) {
 		if set["state"] == "" {
 			err = errors.New("state: want a directory")
 		}
-		if err == nil {
-			err = k.Load(confmap.Provider(set, ""), nil)
-		}
 		if err != nil {
 			return Config{}, fmt.Errorf("%s: %w", where, err)
 		}
+		maps.Copy(merged, set)
 		setKeys = append(setKeys, slices.Sorted(maps.Keys(set))...)
 		if strings.HasPrefix(where, "config file") {
 			fileKeys = slices.Sorted(maps.Keys(set))
@@ -88,10 +82,11 @@ func (src Sources) load(file string, named bool) (Config, error) {
 		}
 	}
 	c := Config{File: file, UnknownVariables: unknown, mappings: inFile.mappings, fileKeys: fileKeys, setKeys: setKeys}
-	if err := k.Unmarshal("", &c); err != nil {
-		return Config{}, err
+	for key, value := range merged { // unordered: each key has its own field
+		field := table.Value(&c, key)
+		field.Set(reflect.ValueOf(value).Convert(field.Type()))
 	}
-	if !k.Exists("listen") {
+	if merged["listen"] == nil {
 		c.Listen = []string{defaultListen}
 	}
 	if c.Listen, err = c.expandListen(c.Listen); err != nil {

@@ -33,7 +33,7 @@ func TestRowsAreWellFormed(t *testing.T) {
 
 func TestDefaultsAreThoseOfThePackages(t *testing.T) {
 	c, err := Load(Sources{Home: t.TempDir()})
-	got := []any{int64(c.MirrorMaxBytes), c.MirrorHub, c.MirrorRemember, c.HTTPRequests, c.IPFSPublish, err}
+	got := []any{c.MirrorMaxBytes, c.MirrorHub, c.MirrorRemember, c.HTTPRequests, c.IPFSPublish, err}
 	want := []any{int64(mirror.DefaultMaxBytes), mirror.DefaultHub, mirror.DefaultRemember, delegated.DefaultRequests, kubo.Strategies[0], nil}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)

@@ -1,6 +1,6 @@
 // Package setting reads a table of settings from the tags of a struct. Each field is one row:
 //
-//	koanf    the key, or "-" for a field that is no setting
+//	key      the setting's name, or "-" for a field that is no setting
 //	group    the section of the help; without it, the setting has no flag of the daemon
 //	default  the value if no source sets it, as a user would write it; otherwise the zero value
 //	help     the text of the flag and of the reference page
@@ -73,9 +73,9 @@ type Table[T any] []Setting
 // Of returns the table of T.
 func Of[T any]() (table Table[T]) {
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[T]()) {
-		if tag := f.Tag.Get; tag("koanf") != "-" {
+		if tag := f.Tag.Get; tag("key") != "-" {
 			table = append(table, Setting{
-				Key: tag("koanf"), Group: tag("group"), Default: tag("default"), Help: tag("help"),
+				Key: tag("key"), Group: tag("group"), Default: tag("default"), Help: tag("help"),
 				Words: strings.Fields(tag("words")), Type: f.Type, traits: strings.Fields(tag("is")), index: f.Index[0],
 			})
 		}
