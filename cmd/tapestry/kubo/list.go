@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"encoding/base32"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/ipfs/go-cid"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multihash"
+
 	"github.com/tapestry-dolr/tapestry"
 )
 
@@ -130,29 +132,17 @@ func parseCommonRef(line []byte) (g tapestry.GUID, ok bool) {
 	if len(line) != len(before)+encoded+len(after) || !bytes.HasPrefix(line, []byte(before)) || !bytes.HasSuffix(line, []byte(after)) {
 		return g, false
 	}
-	c, ok := appendBase32(make([]byte, 0, size), line[len(before):len(before)+encoded])
-	if !ok || string(c[:len(header)]) != header {
+	// The decoder copies its input, which needs no allocation up to 32 bytes.
+	text := line[len(before) : len(before)+encoded]
+	c, err := cidEncoding.AppendDecode(make([]byte, 0, size), text[:32])
+	if err == nil {
+		c, err = cidEncoding.AppendDecode(c, text[32:])
+	}
+	if err != nil || len(c) != size || string(c[:len(header)]) != header {
 		return g, false
 	}
 	return tapestry.GUIDFromMultihash(c[2:]), true
 }
 
-// appendBase32 decodes unpadded lowercase base32. Unlike encoding/base32, it does not allocate.
-func appendBase32(dst, text []byte) (_ []byte, ok bool) {
-	var bits, count uint
-	for _, c := range text {
-		switch {
-		case 'a' <= c && c <= 'z':
-			bits = bits<<5 | uint(c-'a')
-		case '2' <= c && c <= '7':
-			bits = bits<<5 | uint(c-'2'+26)
-		default:
-			return nil, false
-		}
-		if count += 5; count >= 8 {
-			count -= 8
-			dst = append(dst, byte(bits>>count))
-		}
-	}
-	return dst, true
-}
+// cidEncoding is the multibase with the prefix "b".
+var cidEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
