@@ -61,15 +61,3 @@ func (c Config) seeds() ([]tapestry.SeedSource, error) {
 	source, err := tapestry.ParseSeeds(c.Seed...)
 	return []tapestry.SeedSource{source}, err
 }
-
-// CheckSeedFile validates the seed file, if one is configured. Load does not do this, because only
-// the daemon needs the file: for other commands it may not exist yet or be on another host.
-func (c Config) CheckSeedFile() error {
-	if c.SeedFile == "" {
-		return nil
-	}
-	if _, err := bootstrap.ReadFile(c.SeedFile); err != nil {
-		return fmt.Errorf("seed_file: %w", err)
-	}
-	return nil
-}
