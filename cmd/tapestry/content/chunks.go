@@ -83,27 +83,6 @@ func (s *states) read(i Item) error {
 	return nil
 }
 
-// A ChunkSink is a Sink that also accepts verified chunks out of order. Fetch then downloads a
-// large file with package transfer, unless its servers are too old for that. Otherwise it writes
-// the whole file in order, from its start.
-type ChunkSink interface {
-	Sink
-	// Checkpoint returns where to resume.
-	Checkpoint() transfer.Checkpoint
-	WriteChunk(transfer.Chunk) error
-	// Received reports bytes that have arrived, but are not verified yet. It is called concurrently.
-	Received(bytes int)
-	// CheckClaim returns an error if the sink does not accept that many unverified bytes. Fetch then
-	// tries another server.
-	CheckClaim(size int64) error
-}
-
-// A DownloadSink is a ChunkSink that sets the optional fields of its download.
-type DownloadSink interface {
-	ChunkSink
-	Configure(*transfer.Download)
-}
-
 // Servers returns the servers of the file g, nearest first. The list is empty if the lookup fails.
 func Servers(ctx context.Context, n Overlay, g tapestry.GUID) []tapestry.Replica {
 	return serversWithin(ctx, n, g, 0)
@@ -137,28 +116,17 @@ func serversWithin(ctx context.Context, n Overlay, g tapestry.GUID, rtts int) []
 // errInterrupted marks the failure of a chunked download, which has done its own retries.
 var errInterrupted = errors.New("the download was interrupted")
 
-// canChunk reports whether the node and the sink support package transfer.
-func (f *fetch) canChunk() bool {
-	_, isChunkSink := f.sink.(ChunkSink)
-	_, isDialer := f.n.(transfer.Dialer)
-	return isChunkSink && isDialer
-}
-
-// chunked downloads the file with package transfer, which tries all servers. got.From, if set, is
-// one of them. It returns false if the caller should use a plain stream instead, because a server
-// runs an older release.
-func (f *fetch) chunked(ctx context.Context, got *Fetched) (ok bool, err error) {
-	if !f.canChunk() {
-		return false, nil
-	}
-	sink, node := f.sink.(ChunkSink), f.n.(transfer.Dialer)
+// chunked downloads the file with package transfer, which tries all servers, and completes got.
+// got.From, if set, is one of the servers.
+func (f *fetch) chunked(ctx context.Context, got Fetched) (Fetched, error) {
+	got.Streamed = true
 	var sinkErr error
-	announcer, start := got.From, sink.Checkpoint()
+	announcer, start := got.From, f.sink.Checkpoint()
 	locate := LocalServersFirst(f.n, f.g)
 	d := transfer.Download{
-		Node: node, Received: sink.Received,
+		Node: f.n, Received: f.sink.Received,
 		Servers: func(ctx context.Context) []tapestry.Replica {
-			all := slices.DeleteFunc(locate(ctx), func(r tapestry.Replica) bool { return slices.Contains(f.bans.IDs, r.ID) })
+			all := slices.DeleteFunc(locate(ctx), func(r tapestry.Replica) bool { return slices.Contains(f.banned, r.ID) })
 			for _, r := range all {
 				if !slices.Contains(f.known, r.ID) {
 					f.known = append(f.known, r.ID)
@@ -170,25 +138,21 @@ func (f *fetch) chunked(ctx context.Context, got *Fetched) (ok bool, err error) 
 			return all
 		},
 		Write: func(c transfer.Chunk) error {
-			got.Size, sinkErr = c.Size, sink.WriteChunk(c)
+			got.Size, sinkErr = c.Size, f.sink.WriteChunk(c)
 			return sinkErr
 		},
 	}
-	if sink, ok := sink.(DownloadSink); ok {
-		sink.Configure(&d)
-	}
+	f.sink.Configure(&d)
 	result, err := d.Run(ctx, []transfer.Item{{GUID: f.g, Checkpoint: start}})
 	switch {
 	case err == nil:
 		got.From = result.From
-		return true, nil
+		return got, nil
 	case sinkErr != nil:
-		return true, fmt.Errorf("%w: %w", errSink, err)
+		return got, fmt.Errorf("%w: %w", errSink, err)
 	case ctx.Err() != nil || result.Bytes > 0:
-	case errors.Is(err, transfer.ErrUnsupported):
-		return false, nil
 	case !errors.As(err, new(*tapestry.RelayLimitError)): // Fetch tries the other servers again.
-		return true, err
+		return got, err
 	}
-	return true, fmt.Errorf("%w: %w", errInterrupted, err)
+	return got, fmt.Errorf("%w: %w", errInterrupted, err)
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"iter"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -15,8 +16,11 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 // paper is an overlay without nodes. Its servers are in the order of their distance, and answer as
@@ -24,14 +28,19 @@ import (
 type paper struct {
 	servers []*server
 	asked   []tapestry.ID
-	gone    int  // this many messages get no reply at first
+	gone    int  // this many messages get no reply at first, and no stream opens until then
 	forgets bool // after that, its servers are gone
 }
 
 type server struct {
 	content.Server
-	lie func(reply []byte) []byte // changes the reply; nil: the reply is right
-	cut int                       // its streams break after this many bytes; 0: they do not
+	lie      func(reply []byte) []byte // changes the reply; nil: the reply is right
+	cut      int                       // its streams break after this many bytes; 0: they do not
+	noChunks bool                      // it lacks package transfer
+}
+
+func (s *server) replica() tapestry.Replica {
+	return tapestry.Replica{ID: s.Node, Peer: peer.AddrInfo{ID: peer.ID(s.Node[:1])}}
 }
 
 func (p *paper) find(without []tapestry.ID) *server {
@@ -45,7 +54,7 @@ func (p *paper) find(without []tapestry.ID) *server {
 
 func (p *paper) deliver(ctx context.Context, s *server, payload []byte, _ ...tapestry.SendOption) (tapestry.Delivery, error) {
 	p.asked = append(p.asked, s.Node)
-	d := tapestry.Delivery{Replica: tapestry.Replica{ID: s.Node}, Hops: 1}
+	d := tapestry.Delivery{Replica: s.replica(), Hops: 1}
 	reply, err := s.Deliver(ctx, tapestry.Message{Payload: payload})
 	if err != nil {
 		return d, tapestry.HandlerError(err.Error())
@@ -85,51 +94,58 @@ func (p *paper) LocateObject(context.Context, tapestry.GUID, tapestry.AppID, ...
 			yield(tapestry.Replica{}, tapestry.ErrNotFound)
 			return
 		}
-		yield(tapestry.Replica{ID: s.Node}, nil)
+		yield(s.replica(), nil)
 	}
 }
 
-func (p *paper) OpenStream(ctx context.Context, g tapestry.GUID, _ tapestry.AppID, _ ...tapestry.LocateOption) (network.Stream, tapestry.Replica, error) {
-	s := p.find(p.asked[:len(p.asked)-1])
-	here, there := io.Pipe()
-	go s.Stream(ctx, g, &pipe{w: there, cut: s.cut})
-	return &pipe{r: here}, tapestry.Replica{ID: s.Node}, nil
+func (p *paper) OpenStreamTo(ctx context.Context, node peer.AddrInfo, g tapestry.GUID, _ tapestry.AppID) (network.Stream, error) {
+	s := p.servers[node.ID[0]-1]
+	switch {
+	case p.gone > 0:
+		return nil, tapestry.ErrNoRoute
+	case s.noChunks:
+		return nil, transfer.ErrUnsupported
+	}
+	here, there := net.Pipe()
+	go transfer.Server{Store: s.Shelf}.Stream(context.WithoutCancel(ctx), g, &pipe{conn: there, cut: s.cut})
+	return &pipe{conn: here}, nil
 }
 
-// pipe is one end of a stream that carries bytes in one direction.
+// pipe is one end of a stream.
 type pipe struct {
 	network.Stream
-	r   *io.PipeReader
-	w   *io.PipeWriter
-	cut int
+	conn net.Conn
+	cut  int
 }
 
-func (p *pipe) SetReadDeadline(time.Time) error { return nil }
-func (p *pipe) Read(b []byte) (int, error)      { return p.r.Read(b) }
-func (p *pipe) Close() error                    { return p.w.Close() }
+func (p *pipe) SetReadDeadline(t time.Time) error  { return p.conn.SetReadDeadline(t) }
+func (p *pipe) SetWriteDeadline(t time.Time) error { return p.conn.SetWriteDeadline(t) }
+func (p *pipe) Read(b []byte) (int, error)         { return p.conn.Read(b) }
+func (p *pipe) Close() error                       { return p.conn.Close() }
+func (p *pipe) Reset() error                       { return p.conn.Close() }
 
 func (p *pipe) Write(b []byte) (int, error) {
 	if p.cut > 0 {
-		n, _ := p.w.Write(b[:min(p.cut, len(b))])
+		n, _ := p.conn.Write(b[:min(p.cut, len(b))])
+		p.conn.Close()
 		return n, io.ErrClosedPipe
 	}
-	return p.w.Write(b)
-}
-
-func (p *pipe) Reset() error {
-	if p.w != nil {
-		p.w.CloseWithError(errors.New("reset"))
-	}
-	if p.r != nil {
-		p.r.Close()
-	}
-	return nil
+	return p.conn.Write(b)
 }
 
 // memory is a sink that keeps the bytes.
 type memory struct{ bytes.Buffer }
 
-func (m *memory) Reset() error { m.Buffer.Reset(); return nil }
+func (*memory) Checkpoint() transfer.Checkpoint { return transfer.Checkpoint{} }
+func (*memory) Configure(*transfer.Download)    {}
+func (*memory) Expect(int64)                    {}
+func (*memory) Received(int)                    {}
+
+func (m *memory) WriteChunk(c transfer.Chunk) error {
+	m.Write(make([]byte, int(c.Size)-m.Len()))
+	copy(m.Bytes()[c.Offset:], c.Data)
+	return nil
+}
 
 // serving returns an overlay in which servers 1 to count have one file, and the file's GUID.
 func serving(t *testing.T, data string, count int) (*paper, tapestry.GUID) {
@@ -180,13 +196,17 @@ func TestAServerThatFailsIsLeftForTheNext(t *testing.T) {
 	for name, test := range map[string]struct {
 		data  string
 		spoil func(*server)
+		tries int // Package transfer changes servers within one attempt.
 	}{
-		"wrong bytes":   {"hello", func(s *server) { s.lie = wrong }},
-		"empty reply":   {"hello", func(s *server) { s.lie = func([]byte) []byte { return nil } }},
-		"unknown kind":  {"hello", func(s *server) { s.lie = func([]byte) []byte { return []byte{9} } }},
-		"no size":       {sizes["large"], func(s *server) { s.lie = func([]byte) []byte { return []byte{1} } }},
-		"broken stream": {sizes["large"], func(s *server) { s.cut = 1000 }},
-		"file gone":     {"hello", func(s *server) { s.Shelf = new(content.Shelf) }},
+		"wrong bytes":  {"hello", func(s *server) { s.lie = wrong }, 2},
+		"empty reply":  {"hello", func(s *server) { s.lie = func([]byte) []byte { return nil } }, 2},
+		"unknown kind": {"hello", func(s *server) { s.lie = func([]byte) []byte { return []byte{9} } }, 2},
+		"no chunks": {sizes["large"], func(s *server) {
+			s.lie = func([]byte) []byte { return []byte{1} }
+			s.noChunks = true
+		}, 1},
+		"broken stream": {sizes["large"], func(s *server) { s.cut = 1000 }, 1},
+		"file gone":     {"hello", func(s *server) { s.Shelf = new(content.Shelf) }, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -197,7 +217,7 @@ func TestAServerThatFailsIsLeftForTheNext(t *testing.T) {
 				if err != nil || got.String() != test.data {
 					t.Fatalf("got %d bytes of %d, %v", got.Len(), len(test.data), err)
 				}
-				if f.From.ID != p.servers[1].Node || f.Attempts != 2 {
+				if f.From.ID != p.servers[1].Node || f.Attempts != test.tries {
 					t.Errorf("from %s at attempt %d", f.From.ID, f.Attempts)
 				}
 			})
@@ -265,7 +285,14 @@ func TestALostReplyIsAskedForAgain(t *testing.T) {
 // dead is an overlay that still names a server that has died.
 type dead struct{ *paper }
 
-func (dead) RouteToNode(context.Context, tapestry.ID, tapestry.AppID, []byte, tapestry.Exact) (tapestry.Delivery, error) {
+func (dead) OpenStreamTo(context.Context, peer.AddrInfo, tapestry.GUID, tapestry.AppID) (network.Stream, error) {
+	return nil, tapestry.ErrNoRoute
+}
+
+func (d dead) RouteToNode(ctx context.Context, id tapestry.ID, app tapestry.AppID, payload []byte, exact tapestry.Exact) (tapestry.Delivery, error) {
+	if d.forgets && len(d.asked) == 0 { // The server dies after the first probe.
+		return d.paper.RouteToNode(ctx, id, app, payload, exact)
+	}
 	return tapestry.Delivery{}, tapestry.ErrMaybeDelivered
 }
 
@@ -309,13 +336,16 @@ func TestFetchingEndsWithItsContext(t *testing.T) {
 // full is a sink without room.
 type full struct{ memory }
 
-func (*full) Write([]byte) (int, error) { return 0, errors.New("disk full") }
+func (*full) Write([]byte) (int, error)       { return 0, errors.New("disk full") }
+func (*full) WriteChunk(transfer.Chunk) error { return errors.New("disk full") }
 
 func TestAFullDiskIsNobodyElsesFault(t *testing.T) {
-	p, g := serving(t, "hello", 3)
-	f, err := content.Fetch(t.Context(), p, g, new(full))
-	if err == nil || f.Attempts != 1 || !strings.Contains(err.Error(), "disk full") {
-		t.Errorf("attempt %d: %v", f.Attempts, err)
+	for _, size := range []string{"small", "large"} {
+		p, g := serving(t, sizes[size], 3)
+		f, err := content.Fetch(t.Context(), p, g, new(full))
+		if err == nil || f.Attempts != 1 || !strings.Contains(err.Error(), "disk full") {
+			t.Errorf("%s: attempt %d: %v", size, f.Attempts, err)
+		}
 	}
 }
 

@@ -8,9 +8,8 @@
 //	0x00 | the bytes            a file of up to 4 KiB
 //	0x01 | size as a uvarint    a larger one
 //
-// A client with a [ChunkSink] downloads a larger file with package transfer. Other clients, and all
-// clients of a server of an older release, open a stream on which the server sends the whole file,
-// and verify it at the end.
+// [Fetch] downloads a larger file with package transfer. A client can also open a stream, on which
+// the server sends the whole file, as the demo does.
 //
 // Any other message is text for the user: the server displays it and replies with its node ID.
 package content

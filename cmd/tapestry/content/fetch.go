@@ -3,27 +3,23 @@ package content
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"iter"
 	"slices"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/network"
-
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
-	"github.com/tapestry-dolr/tapestry/internal/replicas"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 // attemptTimeout bounds one message. A server that has just died then costs seconds, and not all
 // of the caller's time.
 const attemptTimeout = 3 * time.Second
 
-// hedgeTimeout replaces attemptTimeout for the first message if package transfer can take over,
+// hedgeTimeout replaces attemptTimeout for the first message. Package transfer then takes over,
 // which races the servers and lets only silence time out.
 const hedgeTimeout = 500 * time.Millisecond
 
@@ -35,7 +31,7 @@ type Overlay interface {
 	LocateObject(ctx context.Context, g tapestry.GUID, app tapestry.AppID, opts ...tapestry.LocateOption) iter.Seq2[tapestry.Replica, error]
 	RouteToObject(ctx context.Context, g tapestry.GUID, app tapestry.AppID, payload []byte, opts ...tapestry.SendOption) (tapestry.Delivery, error)
 	RouteToNode(ctx context.Context, id tapestry.ID, app tapestry.AppID, payload []byte, exact tapestry.Exact) (tapestry.Delivery, error)
-	OpenStream(ctx context.Context, g tapestry.GUID, app tapestry.AppID, opts ...tapestry.LocateOption) (network.Stream, tapestry.Replica, error)
+	transfer.Dialer
 }
 
 var _ Overlay = (*tapestry.Node)(nil)
@@ -53,9 +49,12 @@ type Fetched struct {
 // errWrongBytes means that a server's bytes do not match the GUID.
 var errWrongBytes = errors.New("the bytes do not have the hash asked for")
 
+// errSink marks an error of the caller's own sink. Another server would not help.
+var errSink = errors.New("writing the file")
+
 // Fetch writes the file g to sink, from the nearest server that sends the right bytes. It retries
 // until ctx is done, the file is not found, or all servers have failed.
-func Fetch(ctx context.Context, n Overlay, g tapestry.GUID, sink Sink) (Fetched, error) {
+func Fetch(ctx context.Context, n Overlay, g tapestry.GUID, sink ChunkSink) (Fetched, error) {
 	f := fetch{n: n, g: g, sink: sink}
 	for attempt := 1; ; attempt++ {
 		got, err := f.once(ctx, attempt)
@@ -67,13 +66,10 @@ func Fetch(ctx context.Context, n Overlay, g tapestry.GUID, sink Sink) (Fetched,
 			return got, err
 		}
 		if got.From.ID != (tapestry.ID{}) {
-			f.bans.Add(got.From.ID)
+			f.banned = append(f.banned, got.From.ID)
 			f.reason = err
-		} else if silent := f.silent(ctx, attempt); silent != nil {
+		} else if silent := f.silent(ctx); silent != nil {
 			return got, silent
-		}
-		if reset := sink.Reset(); reset != nil {
-			return got, reset
 		}
 		// The delay gives the overlay time to notice a failure.
 		if !job.Sleep(ctx, min(time.Duration(attempt)*100*time.Millisecond, time.Second)) {
@@ -93,10 +89,10 @@ func final(err error) bool {
 type fetch struct {
 	n      Overlay
 	g      tapestry.GUID
-	sink   Sink
-	bans   replicas.Bans[tapestry.ID] // servers that sent wrong bytes or failed
-	reason error                      // the error of the last of them
-	known  []tapestry.ID              // servers that were located after an unanswered attempt
+	sink   ChunkSink
+	banned []tapestry.ID // servers that sent wrong bytes or failed
+	reason error         // the error of the last of them
+	known  []tapestry.ID // servers that were located after an unanswered attempt
 }
 
 // staysUnknown reports whether the overlay names no server, and will not in the next seconds.
@@ -105,12 +101,8 @@ func (f *fetch) staysUnknown(err error) bool {
 	return noServer && errors.Is(err, overlay.ErrLasting)
 }
 
-// probeAfter is the number of unanswered attempts after which the servers are probed.
-const probeAfter = 3
-
-// silent returns an error if there were several attempts without an answer, and no server of the
-// file answers now.
-func (f *fetch) silent(ctx context.Context, attempt int) error {
+// silent returns an error if the file has servers, and none of them answers now.
+func (f *fetch) silent(ctx context.Context) error {
 	if len(f.known) == 0 {
 		for r, err := range f.n.LocateObject(ctx, f.g, App, tapestry.All()) {
 			if err == nil {
@@ -118,7 +110,7 @@ func (f *fetch) silent(ctx context.Context, attempt int) error {
 			}
 		}
 	}
-	if (attempt < probeAfter && !f.canChunk()) || len(f.known) == 0 {
+	if len(f.known) == 0 {
 		return nil
 	}
 	return Silent(ctx, f.n, f.known)
@@ -133,67 +125,41 @@ func (f *fetch) noneLeft() error {
 	if remote, ok := errors.AsType[tapestry.HandlerError](f.reason); ok {
 		reason = string(remote)
 	}
-	return fmt.Errorf("%w; the last one, %s: %s", errNoneLeft, f.bans.IDs[len(f.bans.IDs)-1], reason)
+	return fmt.Errorf("%w; the last one, %s: %s", errNoneLeft, f.banned[len(f.banned)-1], reason)
 }
 
 // once tries one server. If it returns an error together with a server, the error is that server's
 // fault.
 func (f *fetch) once(ctx context.Context, attempt int) (Fetched, error) {
 	timeout := attemptTimeout
-	if attempt == 1 && f.canChunk() {
+	if attempt == 1 {
 		timeout = hedgeTimeout
 	}
 	began := time.Now()
 	d, err := f.request(ctx, timeout)
 	if err != nil && (d.Replica.ID.IsZero() || time.Since(began) >= timeout/2) && !final(err) && !f.staysUnknown(err) && ctx.Err() == nil {
-		got := Fetched{From: d.Replica, Streamed: true}
-		if ok, err := f.chunked(ctx, &got); ok {
-			return got, err
-		}
+		return f.chunked(ctx, Fetched{From: d.Replica})
 	}
 	got := Fetched{From: d.Replica, Hops: d.Hops, RTT: d.RTT}
-	if err != nil {
+	switch {
+	case err != nil:
 		return got, err
-	}
-	if len(d.Reply) == 0 {
+	case len(d.Reply) == 0:
 		return got, errors.New("empty reply")
+	case d.Reply[0] == replyStream:
+		return f.chunked(ctx, got)
+	case d.Reply[0] != replyInline:
+		return got, fmt.Errorf("reply of unknown kind %d", d.Reply[0])
 	}
-	body := newBody(f.sink)
-	switch kind, rest := d.Reply[0], d.Reply[1:]; kind {
-	case replyInline:
-		if err = errWrongBytes; tapestry.GUIDFromBytes(rest) == f.g {
-			_, err = body.Write(rest)
-		}
-	case replyStream:
-		got.Streamed = true
-		size, n := binary.Uvarint(rest)
-		if n <= 0 || size > 1<<62 {
-			return got, errors.New("reply without a size")
-		}
-		if ok, err := f.chunked(ctx, &got); ok {
-			return got, err
-		}
-		if c, ok := f.sink.(ChunkSink); ok {
-			if err := c.CheckClaim(int64(size)); err != nil {
-				return got, err
-			}
-		}
-		expect(f.sink, int64(size))
-		got.From, err = f.stream(ctx, d.Replica, size, body)
-	default:
-		err = fmt.Errorf("reply of unknown kind %d", kind)
+	data := d.Reply[1:]
+	if tapestry.GUIDFromBytes(data) != f.g {
+		return got, errWrongBytes
 	}
-	got.Size = body.size
-	if err == nil && body.guid() != f.g {
-		err = errWrongBytes
+	if _, err := f.sink.Write(data); err != nil {
+		return got, fmt.Errorf("%w: %w", errSink, err)
 	}
-	if errors.Is(err, errWrongBytes) || errors.Is(err, io.ErrUnexpectedEOF) {
-		culprit := f.bans.Blame(d.Replica.ID, got.From.ID)
-		if culprit == d.Replica.ID {
-			got.From = d.Replica
-		}
-	}
-	return got, err
+	got.Size = int64(len(data))
+	return got, nil
 }
 
 // errNoneLeft means that every located server has failed.
@@ -204,10 +170,10 @@ var errNoneLeft = errors.New("all servers have been tried")
 func (f *fetch) request(ctx context.Context, timeout time.Duration) (tapestry.Delivery, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if len(f.bans.IDs) == 0 {
+	if len(f.banned) == 0 {
 		return f.n.RouteToObject(ctx, f.g, App, request(f.g))
 	}
-	for r, err := range f.n.LocateObject(ctx, f.g, App, tapestry.All(), tapestry.Without(f.bans.IDs...)) {
+	for r, err := range f.n.LocateObject(ctx, f.g, App, tapestry.All(), tapestry.Without(f.banned...)) {
 		if errors.Is(err, tapestry.ErrNotFound) {
 			return tapestry.Delivery{}, f.noneLeft()
 		}

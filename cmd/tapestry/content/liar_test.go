@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 // liar announces a wrong size. It then sends the file or, if drips is set, a byte per second.
@@ -35,7 +36,13 @@ func (l *liar) Stream(ctx context.Context, g tapestry.GUID, s network.Stream) {
 			return
 		}
 	}
-	l.Server.Stream(ctx, g, s)
+	transfer.Server{Store: l}.Stream(ctx, g, s)
+}
+
+func (l *liar) OpenObject(ctx context.Context, g tapestry.GUID) (transfer.Object, error) {
+	o, err := l.Shelf.OpenObject(ctx, g)
+	o.Size = int64(l.size)
+	return o, err
 }
 
 // The nearest server announces a wrong size, and the file is fetched from another.
@@ -69,6 +76,8 @@ func fetchBesideLiar(t *testing.T, l liar, mode tapestry.Mode) {
 	l.Shelf.Put(item)
 	nodes[1].Handle(content.App, &l)
 	nodes[2].Handle(content.App, &content.Server{Node: nodes[2].ID(), Shelf: l.Shelf})
+	nodes[1].Handle(transfer.App, &l)
+	nodes[2].Handle(transfer.App, transfer.Server{Store: l.Shelf})
 	for _, n := range nodes[1:] {
 		if err := n.PublishObject(t.Context(), item.GUID, content.App); err != nil {
 			t.Fatal(err)
@@ -76,7 +85,7 @@ func fetchBesideLiar(t *testing.T, l liar, mode tapestry.Mode) {
 	}
 	var got memory
 	f, err := content.Fetch(t.Context(), nodes[0], item.GUID, &got)
-	if err != nil || got.String() != data || f.Attempts < 2 {
+	if err != nil || got.String() != data || f.From.ID != nodes[2].ID() {
 		t.Errorf("size %d from a %v: %d bytes from %v after %d attempts: %v", l.size, mode, got.Len(), f.From.ID, f.Attempts, err)
 	}
 }

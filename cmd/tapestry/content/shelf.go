@@ -2,6 +2,7 @@ package content
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"io"
 	"io/fs"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/ipfs/go-cid"
 	"github.com/multiformats/go-multihash"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
@@ -333,16 +335,14 @@ func (s *Shelf) CopyTo(ctx context.Context, g tapestry.GUID, sink Sink) (size in
 	}
 	defer f.Close()
 	at, seen := item.hashed.last()
-	expect(sink, item.Size)
-	b := newBody(sink)
-	if _, err := io.Copy(b, f); err != nil {
-		return b.size, err
-	}
-	if b.guid() != g {
+	sink.Expect(item.Size)
+	hash := sha256.New()
+	size, err = io.Copy(io.MultiWriter(sink, hash), f)
+	if err == nil && tapestry.GUID(hash.Sum(nil)) != g {
 		item.hashed.record(at, seen, false)
-		return b.size, errChanged
+		return size, errChanged
 	}
-	return b.size, nil
+	return size, err
 }
 
 // GUIDs returns the objects on the shelf, in no particular order.

@@ -6,9 +6,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/tapestrytest"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 func TestFetchWaitsOnlyForLastServer(t *testing.T) {
@@ -23,9 +25,12 @@ func TestFetchWaitsOnlyForLastServer(t *testing.T) {
 		}
 		shelf := new(content.Shelf)
 		shelf.Put(item)
+		var last tapestry.ID
 		for i, zone := range []string{"near", "far"} {
 			s := o.Add(zone)
 			s.Handle(content.App, &content.Server{Node: s.ID(), Shelf: shelf})
+			s.Handle(transfer.App, transfer.Server{Store: shelf})
+			last = s.ID()
 			if err := s.PublishObject(t.Context(), item.GUID, content.App); err != nil {
 				t.Fatal(err)
 			}
@@ -33,7 +38,7 @@ func TestFetchWaitsOnlyForLastServer(t *testing.T) {
 		}
 		began := time.Now()
 		f, err := content.Fetch(t.Context(), n, item.GUID, new(memory))
-		if took := time.Since(began); err != nil || f.Attempts != 2 || took > 5*time.Second {
+		if took := time.Since(began); err != nil || f.From.ID != last || took > 5*time.Second {
 			t.Errorf("after %d attempts and %v: %v", f.Attempts, took, err)
 		}
 	})

@@ -26,9 +26,6 @@ type DownloadRequest struct {
 	Items []transfer.Item `json:"items"`
 	// Folder, if set, is an object whose servers probably have all items.
 	Folder tapestry.GUID `json:"folder,omitzero"`
-	// MaxClaim, if positive, is the largest size to accept from a server of an older release, whose
-	// bytes can be verified only when all have arrived.
-	MaxClaim int64 `json:"max_claim,omitempty"`
 	// Local lists chunks that the client has. If one proves to be right, its frame is verified and
 	// has no data. The daemon may send any of them nevertheless.
 	Local []transfer.LocalChunk `json:"local,omitempty"`
@@ -63,8 +60,8 @@ const MaxDownloadItems = 20_000
 // file.
 type Frame struct {
 	transfer.Chunk
-	// Verified means that Data is right, and that Checkpoint can be used to resume. Other data comes
-	// from older servers, in order from the start of the file; Size is then only their claim.
+	// Verified means that Data is right, and that Checkpoint can be used to resume. Other data is a
+	// small file or the daemon's own copy. It arrives in order, and only Done confirms it.
 	Verified bool
 	Done     *Fetched // the first Done.Size bytes of the file are now right
 	Failed   *Error

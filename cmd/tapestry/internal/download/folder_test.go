@@ -44,10 +44,7 @@ func TestTooLargeForDisk(t *testing.T) {
 		{Chunk: transfer.Chunk{Checkpoint: transfer.Checkpoint{Size: size, Offset: size - transfer.ChunkSize}, Data: data}, Verified: true},
 		{Chunk: transfer.Chunk{Checkpoint: transfer.Checkpoint{Size: size}, Data: data}},
 	} {
-		d := downloadFunc{f: func(q control.DownloadRequest, emit func(control.Frame) error) error {
-			if q.MaxClaim <= 0 || q.MaxClaim >= size {
-				t.Errorf("MaxClaim is %d", q.MaxClaim)
-			}
+		d := downloadFunc{f: func(_ control.DownloadRequest, emit func(control.Frame) error) error {
 			return emit(f)
 		}}
 		_, err := getter(d).ToDir(t.Context(), tapestry.GUID{1}, Destination{Dir: dir})

@@ -37,7 +37,7 @@ func (s *Service) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, co
 	}
 	report := control.Watched(ctx)
 	guard := space.NewGuard(f)
-	q := control.DownloadRequest{Items: []transfer.Item{{GUID: g}}, MaxClaim: guard.MaxClaim()}
+	q := control.DownloadRequest{Items: []transfer.Item{{GUID: g}}}
 	got, err := s.fetch(ctx, q, 0, func(frame control.Frame) error {
 		if err := guard.Admit(space.Write{Data: frame.Data, Done: frame.Progress(), Size: frame.Size, Verified: frame.Verified}); err != nil {
 			return fmt.Errorf("%w; with -o FILE, the daemon needs no copy of its own", err)
@@ -158,7 +158,7 @@ func (s *Service) anyAnswers(ctx context.Context, servers []tapestry.Replica) bo
 
 func (s *Service) newSink(ctx context.Context, q control.DownloadRequest, i int, emit func(control.Frame) error) *frameSink {
 	return &frameSink{
-		ctx: ctx, emit: emit, item: i, resume: q.Items[i].Checkpoint, maxClaim: q.MaxClaim,
+		ctx: ctx, emit: emit, item: i, resume: q.Items[i].Checkpoint,
 		configure: func(d *transfer.Download) { s.configure(d, q, []int{i}) },
 	}
 }
@@ -171,7 +171,6 @@ func (s *Service) copyLocal(ctx context.Context, q control.DownloadRequest, i in
 		return got, false
 	}
 	sink := s.newSink(ctx, q, i, emit)
-	sink.local = true
 	size, err := s.index.CopyTo(ctx, g, sink)
 	q.Items[i].Checkpoint = sink.resume
 	if err != nil {
@@ -246,32 +245,20 @@ func (s *Service) noteIsolation(err error) error {
 	return err
 }
 
-// A frameSink is a content.DownloadSink that turns one file into frames.
+// A frameSink is a content.Sink and content.ChunkSink that turns one file into frames.
 type frameSink struct {
 	ctx          context.Context
 	emit         func(control.Frame) error
 	item         int
 	configure    func(*transfer.Download)
 	resume       transfer.Checkpoint
-	maxClaim     int64       // see control.DownloadRequest
 	offset, size int64       // of the bytes that arrive in order
-	local        bool        // the bytes come from a local file
 	active       atomic.Bool // some bytes have arrived
 }
 
 func (s *frameSink) Configure(d *transfer.Download)  { s.configure(d) }
 func (s *frameSink) Expect(size int64)               { s.size = size }
 func (s *frameSink) Checkpoint() transfer.Checkpoint { return s.resume }
-
-func (s *frameSink) CheckClaim(size int64) error {
-	switch known := s.resume.Size; {
-	case known != 0 && size != known:
-		return fmt.Errorf("it claims a size of %d bytes instead of %d", size, known)
-	case known == 0 && s.maxClaim > 0 && size > s.maxClaim:
-		return fmt.Errorf("not enough disk space: it claims a size of %d bytes, but only %d are spared for the unverifiable data of an older release", size, s.maxClaim)
-	}
-	return nil
-}
 
 func (s *frameSink) Received(int) {
 	s.active.Store(true)
@@ -284,11 +271,7 @@ func (s *frameSink) WriteChunk(c transfer.Chunk) error {
 }
 
 func (s *frameSink) Write(p []byte) (int, error) {
-	// A server could send unverifiable bytes forever, so they do not restart the timeout.
-	s.active.Store(true)
-	if s.local {
-		control.Touch(s.ctx)
-	}
+	s.Received(len(p))
 	s.resume = transfer.Checkpoint{Size: s.resume.Size} // These bytes may overwrite verified ones.
 	for part := range slices.Chunk(p, transfer.ChunkSize) {
 		at := transfer.Checkpoint{Size: s.size, Offset: s.offset}
@@ -298,9 +281,4 @@ func (s *frameSink) Write(p []byte) (int, error) {
 		s.offset += int64(len(part))
 	}
 	return len(p), nil
-}
-
-func (s *frameSink) Reset() error {
-	s.offset, s.size = 0, 0
-	return nil
 }

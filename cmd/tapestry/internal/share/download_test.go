@@ -17,19 +17,19 @@ import (
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
-// oldLiar poses as a released daemon with a file of the given size.
-type oldLiar struct {
+// streamLiar claims a file of the given size, and offers it only as an unverifiable stream.
+type streamLiar struct {
 	size    uint64
 	streams atomic.Int32
 }
 
-func (l *oldLiar) Deliver(context.Context, tapestry.Message) ([]byte, error) {
+func (l *streamLiar) Deliver(context.Context, tapestry.Message) ([]byte, error) {
 	return binary.AppendUvarint([]byte{1}, l.size), nil
 }
 
-func (l *oldLiar) Stream(context.Context, tapestry.GUID, network.Stream) { l.streams.Add(1) }
+func (l *streamLiar) Stream(context.Context, tapestry.GUID, network.Stream) { l.streams.Add(1) }
 
-func TestOversizedClaimIsNotDownloaded(t *testing.T) {
+func TestUnverifiableStreamIsNotDownloaded(t *testing.T) {
 	f, g := newFileFixture(t), guidOf("real")
 	h, err := libp2p.New(libp2p.ListenAddrStrings("/ip4/127.0.0.1/tcp/0"))
 	f.must(err)
@@ -37,20 +37,20 @@ func TestOversizedClaimIsNotDownloaded(t *testing.T) {
 	server, err := tapestry.New(h)
 	f.must(err)
 	defer server.Close()
-	liar := &oldLiar{size: 1 << 59}
+	liar := &streamLiar{size: 1 << 59}
 	server.Handle(content.App, liar)
 	f.must(server.Join(t.Context(), *host.InfoFromHost(f.s.cfg.Host)))
 	f.must(server.PublishObject(t.Context(), g, content.App))
 
-	if _, _, err := f.s.Fetch(t.Context(), g); err == nil || !strings.Contains(err.Error(), "not enough disk space") {
+	if _, _, err := f.s.Fetch(t.Context(), g); err == nil || !strings.Contains(err.Error(), transfer.ErrUnsupported.Error()) {
 		t.Errorf("Fetch: %v", err)
 	}
 	var last control.Frame
-	f.must(f.s.Download(t.Context(), control.DownloadRequest{Items: []transfer.Item{{GUID: g}}, MaxClaim: 1 << 30}, func(frame control.Frame) error {
+	f.must(f.s.Download(t.Context(), control.DownloadRequest{Items: []transfer.Item{{GUID: g}}}, func(frame control.Frame) error {
 		last = frame
 		return nil
 	}))
-	if last.Failed == nil || !strings.Contains(last.Failed.Message, "not enough disk space") || liar.streams.Load() > 0 {
+	if last.Failed == nil || !strings.Contains(last.Failed.Message, transfer.ErrUnsupported.Error()) || liar.streams.Load() > 0 {
 		t.Errorf("Download: %v after %d streams", last.Failed, liar.streams.Load())
 	}
 }

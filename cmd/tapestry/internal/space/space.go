@@ -51,9 +51,8 @@ const checkInterval = 16 << 20
 
 // A Guard watches the space for one file while it is written.
 //
-// A verified size may use all of the disk. A size that a server merely claims must leave a reserve
-// for other programs: a tenth of what was free at first, but at least 1 GiB, or half if less than 2
-// GiB were free.
+// A verified size may use all of the disk. Any other size must leave a reserve for other programs:
+// a tenth of what was free at first, but at least 1 GiB, or half if less than 2 GiB were free.
 type Guard struct {
 	file      *os.File
 	dir       string
@@ -71,14 +70,11 @@ func newGuard(f *os.File, available func(string) int64) *Guard {
 	return &Guard{file: f, dir: dir, available: available, reserve: max(free/10, min(free/2, 1<<30))}
 }
 
-// MaxClaim returns the largest unverified size that fits. It is positive.
-func (g *Guard) MaxClaim() int64 { return max(g.available(g.dir)-g.reserve+g.allocated(), 1) }
-
 // A Write is the next part of a file.
 type Write struct {
 	Data       []byte
 	Done, Size int64 // the bytes that the file has with Data, and when it is complete
-	Verified   bool  // Size is more than a server's claim
+	Verified   bool  // a hash has confirmed Size
 }
 
 // Admit is called before each write. It returns an [*Error] if the rest of the file does not fit.

@@ -51,9 +51,6 @@ func TestAdmit(t *testing.T) {
 		"claim on a small disk":        {gib, write(gib/2, 0, false), true},
 	} {
 		g := newGuard(emptyFile(t), func(string) int64 { return c.free })
-		if !c.write.Verified && c.write.Size <= g.MaxClaim() != c.fits {
-			t.Errorf("%s: MaxClaim is %d", name, g.MaxClaim())
-		}
 		if err := g.Admit(c.write); (c.fits && err != nil) || (!c.fits && !errors.Is(err, syscall.ENOSPC)) {
 			t.Errorf("%s: %v", name, err)
 		}
