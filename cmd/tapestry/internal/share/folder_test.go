@@ -55,7 +55,7 @@ func TestFailedShareIsReported(t *testing.T) {
 		f := newFileFixture(t)
 		f.write("a", "a", longAgo)
 		manifest := f.s.store.manifestPath(f.dir)
-		f.must(os.MkdirAll(manifest+dirSuffix, 0o700))
+		f.must(os.MkdirAll(manifest, 0o700))
 		_, err := f.s.Share(t.Context(), control.ShareRequest{Dir: f.dir})
 		if err == nil {
 			t.Fatal("a share without a manifest succeeded")
@@ -67,7 +67,7 @@ func TestFailedShareIsReported(t *testing.T) {
 				t.Errorf("%+v, want only share_incomplete", got)
 			}
 		}
-		f.must(os.Remove(manifest + dirSuffix))
+		f.must(os.Remove(manifest))
 		switch remedy {
 		case "share":
 			_, err = f.s.Share(t.Context(), control.ShareRequest{Dir: f.dir})

@@ -146,7 +146,7 @@ func (s *Service) hintServers(ctx context.Context, g tapestry.GUID) iter.Seq2[ta
 	}
 }
 
-// askHints is a hintClient. A server of a release without hints counts as one that has none.
+// askHints is a hintClient. A server without a handler for hints counts as one that has none.
 func (s *Service) askHints(ctx context.Context, q control.HintsRequest, server tapestry.Replica, received *atomic.Int64) (control.Hints, error) {
 	if server.ID == s.node.ID() {
 		return s.localHints(ctx, q), nil

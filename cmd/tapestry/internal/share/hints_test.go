@@ -127,7 +127,7 @@ func TestHintsArePassedOn(t *testing.T) {
 	want := ask(second, source, true)
 	source.s.node.Handle(hintsApp, nil)
 	if h := ask(second, source, true); h.Modes != nil {
-		t.Errorf("from a released server: %v", h)
+		t.Errorf("from a server without the handler: %v", h)
 	}
 	third := newFileFixture(t)
 	for _, h := range []control.Hints{want, {}} {

@@ -175,7 +175,7 @@ func (m *shareModel) check() {
 			m.Fatalf("unexpected: %+v", o)
 		}
 	}
-	if stored, _ := os.ReadDir(filepath.Join(m.state, "folders")); len(stored) != 2*len(m.shares) {
+	if stored, _ := os.ReadDir(filepath.Join(m.state, "folders")); len(stored) != len(m.shares) {
 		m.Fatalf("%d shares have stored %v", len(m.shares), stored)
 	}
 }

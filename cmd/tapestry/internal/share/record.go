@@ -98,9 +98,6 @@ func (s *store) writeManifest(dir string, manifest []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	if err := atomicfile.Write(path+dirSuffix, []byte(dir)); err != nil {
-		return err
-	}
 	return atomicfile.Write(path, manifest)
 }
 
@@ -184,7 +181,7 @@ func (s *Service) restoreShare(ctx context.Context, r shareRecord) error {
 }
 
 // relocateManifest corrects the file record of the manifest f of dir if the state directory has
-// moved. That record has an absolute path, so that release 0.3.0 can serve it.
+// moved. That record has an absolute path, like those of all files.
 func (s *Service) relocateManifest(ctx context.Context, dir string, f sharedFile) error {
 	here, items := s.index.Split(f.guid, map[string]bool{f.path: true})
 	i := slices.IndexFunc(items, func(i content.Item) bool { return strings.HasSuffix(i.Name, control.ManifestName(dir)) })

@@ -65,7 +65,9 @@ func TestShareOfReleaseIsMigrated(t *testing.T) {
 	f := newFileFixture(t)
 	f.fill("a", "dir/cfg")
 	manifest := f.shareAll(1, "cfg")
-	// Release 0.3.0 stores the same, except for the record. The time does not depend on clock ticks.
+	// Release 0.3.0 stores the same, but a file instead of the record. The time does not depend on
+	// clock ticks.
+	f.must(os.WriteFile(f.s.store.manifestPath(f.dir)+dirSuffix, []byte(f.dir), 0o600))
 	f.must(f.s.store.shares.Delete(t.Context(), shareKey(f.dir)))
 	stored := f.s.indexedAt(f.s.store.manifestPath(f.dir))[0]
 	f.must(f.s.store.write(t.Context(), listing{content.Restored(osFS{}, stored, time.Now().Add(time.Hour))}))

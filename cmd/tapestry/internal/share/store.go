@@ -26,7 +26,7 @@ import (
 //	datastore  /daemon/NETWORK/shares/HASH      a shareRecord; HASH is that of the folder's path
 //	datastore  /daemon/NETWORK/mounts/HASH      empty; HASH is that of a mount point's path
 //	disk       STATE/folders/HASH               the folder's manifest
-//	disk       STATE/folders/HASH.dir           the folder's path
+//	disk       STATE/folders/HASH.dir           the folder's path, if an earlier release has shared it
 //
 // A file's record is written before it is published, and deleted after it is withdrawn. A manifest
 // is published as a file, so it has a record too.
@@ -147,8 +147,7 @@ func (s *store) put(ctx context.Context, b datastore.Batch, items []content.Item
 	return nil
 }
 
-// markValues has the value of each kind of mark. Older releases take one that they do not know for
-// that of a suspended object.
+// markValues has the value of each kind of mark.
 var markValues = []string{inTransition: "pending", suspended: "", unannounced: "unannounced"}
 
 // mark records that objects are not published, and why.

@@ -29,7 +29,7 @@ func recoverPath(path, hash string) string {
 }
 
 // dirSuffix marks the file beside a stored manifest that holds the path of the shared directory.
-// It is all that release 0.3.0 knows of a share.
+// Release 0.3.0 stored no other record of a share. Releases up to 0.10.0 wrote the file too.
 const dirSuffix = ".dir"
 
 // readDirFiles returns a record with only Dir for each file with dirSuffix, by directory.
