@@ -41,7 +41,22 @@ func NewClient(path string, timeout time.Duration) *Client {
 
 // Publish asks the daemon to publish files.
 func (c *Client) Publish(ctx context.Context, q PublishRequest) (PublishReply, error) {
+	for _, patterns := range q.Exclude { // unordered: any pattern selects the operation
+		if len(patterns) > 0 {
+			return c.publishExcluding(ctx, q)
+		}
+	}
 	return call[PublishReply](ctx, c, "publish", q)
+}
+
+// publishExcluding uses an operation of its own, because a daemon of release 0.10.0 ignores the
+// unknown fields of a PublishRequest, and would publish the excluded files.
+func (c *Client) publishExcluding(ctx context.Context, q PublishRequest) (PublishReply, error) {
+	reply, err := call[PublishReply](ctx, c, "publish-excluding", q)
+	if errors.Is(err, ErrOldDaemon) {
+		err = fmt.Errorf("--exclude: %w", err)
+	}
+	return reply, err
 }
 
 // Unpublish asks the daemon to withdraw objects.

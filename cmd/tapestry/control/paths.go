@@ -1,6 +1,7 @@
 package control
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	neturl "net/url"
@@ -145,10 +146,12 @@ func (q PublishRequest) MarshalJSON() ([]byte, error) {
 	return json.Marshal(sent)
 }
 
-// UnmarshalJSON is the inverse of MarshalJSON.
+// UnmarshalJSON is the inverse of MarshalJSON. Like decodeRequest, it rejects unknown fields.
 func (q *PublishRequest) UnmarshalJSON(b []byte) error {
 	var sent publishRequest
-	if err := json.Unmarshal(b, &sent); err != nil {
+	d := json.NewDecoder(bytes.NewReader(b))
+	d.DisallowUnknownFields()
+	if err := d.Decode(&sent); err != nil {
 		return err
 	}
 	*q = PublishRequest{Paths: sent.Paths, Exclude: sent.Exclude, Include: sent.Include}

@@ -27,6 +27,7 @@ const (
 func Serve(api API) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("POST /v1/publish", verb(maxMany, api.Publish))
+	mux.Handle("POST /v1/publish-excluding", verb(maxMany, api.Publish))
 	mux.Handle("POST /v1/unpublish", verb(maxMany, api.Unpublish))
 	mux.Handle("POST /v1/publish-objects", verb(maxMany, api.PublishObjects))
 	mux.Handle("POST /v1/unpublish-objects", verb(maxMany, api.UnpublishObjects))
