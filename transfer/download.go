@@ -15,7 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// ErrUnsupported means that a server has no [Server], for example because it runs an older release.
+// ErrUnsupported means that a server has no [Server], for example because it is still starting.
 var ErrUnsupported = errors.New("it does not support chunked transfer")
 
 // A Dialer opens streams. A *tapestry.Node is one.

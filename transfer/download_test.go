@@ -70,7 +70,7 @@ func always(o transfer.Object) storeFunc {
 	return func(context.Context, tapestry.GUID) (transfer.Object, error) { return o, nil }
 }
 
-// A rig is a client, and a server for each store. A nil store stands for an older release.
+// A rig is a client, and a server for each store. A nil store stands for a node without a Server.
 type rig struct {
 	transfer.Download
 	net      *p2ptest.Net
@@ -166,7 +166,7 @@ func TestBadServerCostsFewChunks(t *testing.T) {
 		"has another file": {always(objectOf(flipped)), chunk},
 		"has a bad chunk":  {always(transfer.Object{Data: objectOf(flipped).Data, Size: good.Size, States: good.States}), 5 * chunk},
 		"lacks the file":   {storeOf(), 0},
-		"is too old":       {nil, 0},
+		"has no Server":    {nil, 0},
 		"never opens it": {func(ctx context.Context, _ tapestry.GUID) (transfer.Object, error) {
 			<-ctx.Done()
 			return transfer.Object{}, ctx.Err()

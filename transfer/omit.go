@@ -49,7 +49,7 @@ func (o omissions) rest(length int) iter.Seq[Range] {
 }
 
 // An omission precedes the request for its chunk, in the form of a request whose offset has three
-// fields: omissionTag, Start and End. An older server refuses it, and sends the whole chunk.
+// fields: omissionTag, Start and End. A server that refuses it sends the whole chunk.
 const (
 	omissionTag = -0x8000
 	rangeBits   = 24

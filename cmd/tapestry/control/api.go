@@ -109,7 +109,7 @@ type ObjectsFailure struct {
 // is withdrawn unless another published file has the same content.
 type UnpublishRequest struct {
 	GUIDs []tapestry.GUID `json:"guids"`
-	Files []Object        `json:"files,omitempty"` // not supported by older daemons
+	Files []Object        `json:"files,omitempty"`
 }
 
 // UnpublishReply lists the objects that were withdrawn, those that were not published, and those
@@ -257,10 +257,8 @@ type StatusReply struct {
 	Stores  []Store         `json:"stores,omitempty"`
 	Access  Access          `json:"access"`
 	Host    string          `json:"host,omitempty"`
-	// Process is zero for daemons up to 0.4.0.
-	Process ProcessID `json:"process,omitzero"`
-	// Conditions lists the current problems of all parts, the most severe first. It is nil for
-	// daemons up to 0.3.0.
+	Process ProcessID       `json:"process,omitzero"`
+	// Conditions lists the current problems of all parts, the most severe first.
 	Conditions []tapestry.Condition `json:"conditions"`
 	// Ports lists the ports that the settings have opened, such as "4160/udp".
 	Ports []string `json:"ports,omitempty"`
@@ -281,17 +279,14 @@ type Access struct {
 	Secrets        int  `json:"secrets,omitempty"` // number of valid secrets: two during a rotation
 	// Warnings lists the settings that restrict less than they seem to.
 	Warnings []string `json:"warnings,omitempty"`
-	// Summary is the result of Summarize. Daemons up to 0.4.0 omit it.
+	// Summary is the result of Summarize.
 	Summary string `json:"summary,omitempty"`
 }
 
 // Summarize describes who has access. Unlike Text, it is never empty.
 func (a Access) Summarize() string {
-	switch text := a.Text(); {
-	case text != "":
+	if text := a.Text(); text != "" {
 		return text
-	case a.By == nil:
-		return "unknown: this version of the daemon does not report it"
 	}
 	return "open: anyone on this host, and any node that the daemon connects to, can fetch what is published"
 }

@@ -13,7 +13,7 @@ func (c *Client) whileResponsive(ctx context.Context) (context.Context, context.
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
 		for c.timeout > 0 && job.Sleep(ctx, c.timeout/4) {
-			// No release has this operation, so each one rejects it without any work.
+			// No daemon has this operation, so each one rejects it without any work.
 			if _, err := call[struct{}](ctx, c, "probe", nil); CodeOf(err) == Timeout {
 				cancel(&Error{Timeout, fmt.Sprintf("the daemon at %s has not responded for %v", c.socket, c.timeout)})
 			}

@@ -14,7 +14,7 @@ const (
 	// pointerMemoryPercent is the share of the memory that pointers get by default.
 	pointerMemoryPercent = 30
 	// memoryPerPublished is the memory, in bytes, that allows one published object by default. It is
-	// what the object takes as pointers, which neighbors of older releases need.
+	// what the object takes if it is placed as pointers of its own.
 	memoryPerPublished = 1 << 10
 	// The minimum defaults for the number of published objects. An IPFS node typically has far more
 	// blocks than other nodes have objects.

@@ -215,7 +215,7 @@ func TestBackendsShareName(t *testing.T) {
 		t.Errorf("connections by backend: %v", n)
 	}
 	h.UnexposeBackend("svc", old)
-	h.Unexpose("svc") // as the command of 0.3.0 does when it ends
+	h.Unexpose("svc") // must not affect the configured backend
 	h.configure()
 	if n := count(); n["new"] != 10 {
 		t.Errorf("connections by backend after the rollout: %v", n)

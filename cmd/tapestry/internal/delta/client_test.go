@@ -44,8 +44,8 @@ func TestEditsCostLittle(t *testing.T) {
 		{"zeros", remote{}, make([]byte, 2*mib), splice(make([]byte, 2*mib), 9, 0, "x"), 17_000},
 		{"small", remote{}, old[:9000], splice(old[:9000], 7, 0, "x"), 1200},
 		{"unrelated", remote{}, old, random(2, 2*mib), 2*mib + 9000},
-		{"old server, overwritten", remote{old: true}, old, splice(old, mib+7, 2, "xy"), mib + 500},
-		{"old server, appended", remote{old: true}, old[:len(old)-1], old, 5500},
+		{"server without deltas, overwritten", remote{noDelta: true}, old, splice(old, mib+7, 2, "xy"), mib + 500},
+		{"server without deltas, appended", remote{noDelta: true}, old[:len(old)-1], old, 5500},
 	} {
 		bubble(t, c.name, func(t *testing.T) {
 			d := newDaemon(c.server)
@@ -246,14 +246,14 @@ func TestBadServers(t *testing.T) {
 		{"slow after declining", []remote{declining, slow}, changed, 1},
 		{"slow before declining", []remote{slow, declining}, changed, 2},
 		{"dead after declining", []remote{declining, {perByte: time.Hour}}, changed, 1},
-		{"slow after old", []remote{{old: true}, slow}, changed, 1},
+		{"slow after old", []remote{{noDelta: true}, slow}, changed, 1},
 		{"slow after empty", []remote{{store: store{}}, slow}, few, 60},
-		{"slow after slow and old", []remote{{old: true, perByte: slow.perByte}, slow}, few, 60},
+		{"slow after slow and old", []remote{{noDelta: true, perByte: slow.perByte}, slow}, few, 60},
 		{"waiting after a failure", []remote{{cut: 1, once: true}, {store: hungStore{}}}, all, 1},
 		{"slow before dead", []remote{{perByte: 5 * time.Millisecond}, {perByte: time.Hour}}, few, 60},
 		{"just above a stall", []remote{{perByte: 9 * time.Millisecond}}, few, 110},
 		{"just below a stall", []remote{{perByte: 10 * time.Millisecond}}, changed, 11},
-		{"old, empty and dying", []remote{{old: true}, {store: store{}}, {cut: 100}, {}}, few, 0},
+		{"old, empty and dying", []remote{{noDelta: true}, {store: store{}}, {cut: 100}, {}}, few, 0},
 		{"other content", []remote{{store: store{guidOf(want): objectOf(old)}}, {}}, all, 0},
 		{"huge size", []remote{{corrupt: 2}}, all, 0},
 		{"wrong blocks", []remote{{corrupt: 9, appOnly: true}}, changed, 0},
@@ -277,7 +277,7 @@ func TestRandomUpdates(t *testing.T) {
 			d := newDaemon()
 			for range 1 + r.IntN(3) {
 				at := 1 + r.IntN(1<<r.IntN(13))
-				kinds := []remote{{}, {}, {old: true}, {store: store{}}, {corrupt: at}, {cut: at}, {perByte: time.Hour}}
+				kinds := []remote{{}, {}, {noDelta: true}, {store: store{}}, {corrupt: at}, {cut: at}, {perByte: time.Hour}}
 				server := kinds[r.IntN(len(kinds))]
 				server.appOnly = r.IntN(2) == 0
 				d.remotes = append(d.remotes, server)

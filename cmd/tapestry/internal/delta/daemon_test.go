@@ -33,7 +33,7 @@ type store = delta.MapStore
 type remote struct {
 	store   transfer.Store // replaces the true objects
 	server  *delta.Server  // if not nil, it outlasts a stream
-	old     bool           // it lacks App
+	noDelta bool           // it lacks App
 	perByte time.Duration
 	corrupt int  // it changes the byte at this position of each stream
 	cut     int  // it ends each stream after this many bytes
@@ -97,7 +97,7 @@ func (d *fakeDaemon) Exchange(ctx context.Context, q control.ExchangeRequest) (i
 		defer far.Close()
 		if q.App == transfer.App {
 			transfer.Server{Store: r.store}.ServeConn(ctx, far)
-		} else if !r.old {
+		} else if !r.noDelta {
 			cmp.Or(r.server, delta.NewServer(r.store)).Serve(ctx, far, q.GUID, d.id)
 		}
 	}()

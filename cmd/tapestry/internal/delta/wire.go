@@ -45,7 +45,7 @@ type request struct {
 }
 
 // joinRequest tells a server that the client is in the crowd of the stream's GUID. It names no
-// object, so that every release responds with statusMissing.
+// object, so that every server responds with statusMissing.
 var joinRequest = request{Kind: kindSums, Length: 1, Block: minBlock}
 
 func (q request) valid() bool {

@@ -60,7 +60,7 @@ func (w *metadataWriter) restoreTimes(hints *Hints) error {
 	for _, p := range hints.Paths() {
 		want, ok := hints.ModTime(p)
 		if !ok {
-			w.report.warn("no server provides modification times; the source must share the folder with a newer release")
+			w.report.warn("no server provides modification times; the source must share the folder again")
 			return nil
 		}
 		if topMatch(p, w.selection.excludes) != "" {

@@ -17,7 +17,7 @@ func newTarget(ctx context.Context, v Version, options Options) (*Target, error)
 	t := &Target{version: v, hints: hints, options: options, cancellation: &cancellation{ctx}}
 	t.connect(m)
 	if len(v.Modes) == 0 && hasExecutableBit {
-		t.report.warn("no modes have arrived, so private files may be readable by others; they need a release after 0.3.0 in the daemon and in a server")
+		t.report.warn("no modes have arrived, so private files may be readable by others")
 	}
 	if options.Unanswered > 0 {
 		t.report.warn("%d of the servers asked for modes did not answer, so --perms follows the others, which may be out of date", options.Unanswered)

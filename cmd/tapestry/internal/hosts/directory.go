@@ -172,7 +172,7 @@ func (d *Directory) query(id tapestry.ID) (info tapestry.NodeInfo, _ error) {
 		return info, err
 	}
 	reply, err := d.overlay.RouteToNode(ctx, id, nodes.App, nil, tapestry.Exactly)
-	if errors.Is(err, tapestry.ErrNoHandler) { // The first release has no attributes.
+	if errors.Is(err, tapestry.ErrNoHandler) { // The node is starting, and has no handlers yet.
 		return info, nil
 	}
 	if err != nil {

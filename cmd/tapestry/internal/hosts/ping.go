@@ -2,7 +2,6 @@ package hosts
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -21,9 +20,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/peers"
 )
-
-// ProbeApp is an application to whose empty messages the nodes of all releases respond.
-const ProbeApp = overlay.PeerApp
 
 // The paths of a probe that uses no connection to its target.
 const (
@@ -62,7 +58,7 @@ func Ping(ctx context.Context, n *tapestry.Node, q control.PingRequest) (control
 			return reply, nil
 		}
 	}
-	routed, err := route(ctx, n, q.ID)
+	routed, err := n.RouteToNode(ctx, q.ID, overlay.PeerApp, nil, tapestry.Exactly)
 	if err != nil {
 		return control.PingReply{}, err
 	}
@@ -78,20 +74,6 @@ func Ping(ctx context.Context, n *tapestry.Node, q control.PingRequest) (control
 		}
 	}
 	return control.PingReply{ID: q.ID, Peer: target.ID.String(), Path: PathOverlay, Hops: routed.Hops, RTTMs: apiconv.Millis(routed.RTT)}, nil
-}
-
-// route sends a probe through the overlay.
-func route(ctx context.Context, n *tapestry.Node, id tapestry.ID) (tapestry.Delivery, error) {
-	d, err := n.RouteToNode(ctx, id, ProbeApp, nil, tapestry.Exactly)
-	if !errors.Is(err, tapestry.ErrNoRoute) {
-		return d, err
-	}
-	// A client of an older release can be reached only as the server of its own ID.
-	client, clientErr := n.RouteToObject(ctx, id, ProbeApp, nil)
-	if clientErr != nil || client.Replica.ID != id {
-		return d, err
-	}
-	return client, nil
 }
 
 // dial tries to connect to a node. Opening a stream does that through relays and NATs too.

@@ -7,7 +7,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// This file serves the config files of release 0.1.0. See Config.FormerNetwork.
+// This file reads the config files of release 0.1.0. See Config.FormerNetwork.
 
 // former returns a value as earlier versions read it: decoded as a YAML number or boolean, then
 // formatted as a string.

@@ -6,10 +6,11 @@ import (
 
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-datastore/query"
+
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// This file serves the state directories of release 0.1.0.
+// This file opens the state directories of release 0.1.0.
 
 // keepNetwork keeps an upgraded daemon in the network that its state directory belongs to. Earlier
 // versions parsed the network name as a YAML number or boolean, so "network: 0123" meant network
