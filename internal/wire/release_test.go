@@ -14,29 +14,30 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// These golden files record the wire format of the first release (commit 925132a): its schema, and
-// one message of each kind as encoded and decoded by that release. Never regenerate them. A change
-// that fails these tests breaks compatibility with nodes of that release (docs/protocol.md §9).
+// These golden files record the wire format of release 0.10.0 (commit 5894b4f2): its schema, and
+// messages of each kind as encoded and decoded by that release. They omit catalogs, which it never
+// originates. Never regenerate them from later code. A change that fails these tests breaks
+// compatibility with nodes of that release (docs/protocol.md §9).
 const (
-	firstSchema   = "testdata/first-schema.txt"
-	firstMessages = "testdata/first-messages.txt"
+	releaseSchema   = "testdata/release-schema.txt"
+	releaseMessages = "testdata/release-messages.txt"
 )
 
-// TestSchemaKeepsReleasedFields checks that every field and enum value of the first release is
+// TestSchemaKeepsReleasedFields checks that every field and enum value of the release is
 // still in the schema.
 func TestSchemaKeepsReleasedFields(t *testing.T) {
 	today := schema()
-	for line := range strings.Lines(readFile(t, firstSchema)) {
+	for line := range strings.Lines(readFile(t, releaseSchema)) {
 		if line = strings.TrimSuffix(line, "\n"); !slices.Contains(today, line) {
 			t.Errorf("wire.proto has lost or changed: %s", line)
 		}
 	}
 }
 
-// Each message of the first release must decode to the same fields, and encode to the same bytes,
+// Each message of the release must decode to the same fields, and encode to the same bytes,
 // as it did in that release.
-func TestFirstReleaseMessagesRoundTrip(t *testing.T) {
-	lines := strings.Split(strings.TrimSuffix(readFile(t, firstMessages), "\n"), "\n")
+func TestReleasedMessagesRoundTrip(t *testing.T) {
+	lines := strings.Split(strings.TrimSuffix(readFile(t, releaseMessages), "\n"), "\n")
 	seen := map[string]bool{}
 	for ; len(lines) >= 2; lines = lines[2:] {
 		name, digits, _ := strings.Cut(lines[0], " ")
@@ -58,7 +59,7 @@ func TestFirstReleaseMessagesRoundTrip(t *testing.T) {
 		}
 	}
 	for _, k := range wire.Kinds() {
-		if k <= wire.KindPlaced && !seen[k.String()] {
+		if k <= wire.KindSlice && !seen[k.String()] {
 			t.Errorf("no message of kind %v", k)
 		}
 	}
@@ -115,14 +116,8 @@ func reencodeRecord(name string, payload []byte) (m proto.Message, again []byte,
 }
 
 func newBody(name string) wire.Body {
-	for _, b := range []wire.Body{
-		new(wire.Join), new(wire.JoinReply), new(wire.Publish), new(wire.PublishReply), new(wire.BatchPart), new(wire.SelfProbe),
-		new(wire.SelfProbeReply), new(wire.Locate), new(wire.LocateReply), new(wire.AppMessage), new(wire.AppReply),
-		new(wire.ValueRequest), new(wire.ValueReply), new(wire.GuestReply),
-	} {
-		if string(b.ProtoReflect().Descriptor().Name()) == name {
-			return b
-		}
+	if generator := bodies[name]; generator != nil {
+		return generator.Example(1).ProtoReflect().New().Interface().(wire.Body)
 	}
 	return nil
 }
