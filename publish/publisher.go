@@ -41,9 +41,6 @@ type Deps struct {
 	Served    *pointers.Served
 	Runs      RunPlacement // needed only for runs
 	Directory Directory    // unused if Config.Trusting is set
-
-	// Deprecated: Catalog is unused. Set Runs.
-	Catalog CatalogStore
 }
 
 // Publisher is the state machine that publishes and withdraws this node's objects. It passes each

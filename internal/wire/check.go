@@ -86,8 +86,6 @@ func checkCounts(packed []byte, into proto.Message) error {
 		return errors.Join(checkCount("states", packed, 1, MaxOffered), checkCount("pulls", packed, 2, MaxOffered))
 	case *BatchPart:
 		return checkCount("lists", packed, 2, MaxRoots)
-	case *CatalogUpdate:
-		return checkCount("segments", packed, 4, MaxCatalogSegments)
 	case *MergedValue:
 		return checkCount("clocks", packed, 3, MaxClocks)
 	case *GatherReply:
@@ -270,7 +268,7 @@ func (m *IndirectAck) check() error {
 
 func (m *Refresh) check() error {
 	return errors.Join(checkBranches(m.Branches), checkPacked("dead servers", m.Dead, refPrefix, MaxBranches),
-		checkPacked("servers in demand", m.Asked, refPrefix, MaxBranches), checkPacked("catalogs", m.Catalogs, refPrefix, MaxRefs))
+		checkPacked("servers in demand", m.Asked, refPrefix, MaxBranches))
 }
 
 func (m *RefreshReply) check() error {

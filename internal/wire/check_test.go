@@ -244,7 +244,7 @@ func TestGeneratorsCoverAllTypes(t *testing.T) {
 			t.Errorf("generator %s returns a %s", name, got)
 		}
 	}
-	if len(bodies) != 31 || len(messages) != len(wire.Kinds()) {
+	if len(bodies) != 29 || len(messages) != len(wire.Kinds()) {
 		t.Errorf("%d bodies, %d messages", len(bodies), len(messages))
 	}
 	for k, m := range messages {

@@ -15,14 +15,14 @@ const (
 	ConfirmedStreams                      // direct streams whose acceptance the server confirms
 	SharedSecrets                         // the stream reset codes for a missing or wrong proof of a secret
 	ClientMulticasts                      // as a client, the node accepts multicasts from its routers
-	Catalogs                              // the node stores catalogs, and joins without waiting for a hand-over
+	EarlyJoins                            // the node joins without waiting for a hand-over
 	Runs                                  // key ranges of runs, in place of their pointers
 	RelayedMulticasts                     // multicasts between two nodes through a common neighbor
 	Witnesses                             // iterative queries for several keys, which may be routed
 )
 
 // Features is the set of all features that this version supports.
-const Features = Brief | LateAcks | ConfirmedStreams | SharedSecrets | ClientMulticasts | Catalogs | Runs | RelayedMulticasts | Witnesses
+const Features = Brief | LateAcks | ConfirmedStreams | SharedSecrets | ClientMulticasts | EarlyJoins | Runs | RelayedMulticasts | Witnesses
 
 // Understands reports whether the record advertises all features in f.
 func (r *NodeRecord) Understands(f Feature) bool { return Feature(r.GetFeatures())&f == f }

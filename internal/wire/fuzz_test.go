@@ -152,8 +152,6 @@ func FuzzGuestReply(f *testing.F)      { fuzzBody(f, "GuestReply") }
 func FuzzStoreRequest(f *testing.F)    { fuzzBody(f, "StoreRequest") }
 func FuzzStoreReply(f *testing.F)      { fuzzBody(f, "StoreReply") }
 func FuzzStoreList(f *testing.F)       { fuzzBody(f, "StoreList") }
-func FuzzCatalogUpdate(f *testing.F)   { fuzzBody(f, "CatalogUpdate") }
-func FuzzCatalogReply(f *testing.F)    { fuzzBody(f, "CatalogReply") }
 func FuzzAppMessage(f *testing.F)      { fuzzBody(f, "AppMessage") }
 func FuzzAppReply(f *testing.F)        { fuzzBody(f, "AppReply") }
 

@@ -303,7 +303,7 @@ var messages = map[wire.Kind]*rapid.Generator[wire.Message]{
 		}
 	}),
 	wire.KindRefresh: rapid.Custom(func(t *rapid.T) wire.Message {
-		m := &wire.Refresh{Seq: rapid.Uint64().Draw(t, "seq"), Dead: packed(8, 20).Draw(t, "dead"), Catalogs: packed(8, 4).Draw(t, "catalogs")}
+		m := &wire.Refresh{Seq: rapid.Uint64().Draw(t, "seq"), Dead: packed(8, 20).Draw(t, "dead")}
 		for _, b := range rapid.SliceOfN(anyBranch, 0, 20).Draw(t, "branches") {
 			m.Branches = wire.AppendBranch(m.Branches, b)
 		}
@@ -431,18 +431,6 @@ var bodies = map[string]*rapid.Generator[wire.Body]{
 	}),
 	"BatchPart": rapid.Custom(func(t *rapid.T) wire.Body {
 		return &wire.BatchPart{Header: anyRecord.Draw(t, "header"), Lists: rapid.SliceOfN(bytesUpTo(200), 0, wire.MaxRoots).Draw(t, "lists")}
-	}),
-	"CatalogUpdate": rapid.Custom(func(t *rapid.T) wire.Body {
-		return &wire.CatalogUpdate{
-			Server: anyRecord.Draw(t, "server"), Session: rapid.Uint64().Draw(t, "session"), Listed: rapid.Bool().Draw(t, "listed"),
-			Dropped: rapid.SliceOfN(rapid.Uint64(), 0, 4).Draw(t, "dropped"),
-			Segments: rapid.SliceOfN(rapid.Custom(func(t *rapid.T) *wire.CatalogSegment {
-				return &wire.CatalogSegment{Header: anyRecord.Draw(t, "header"), Removed: bytesUpTo(8).Draw(t, "removed"), List: bytesUpTo(200).Draw(t, "list")}
-			}), 0, 4).Draw(t, "segments"),
-		}
-	}),
-	"CatalogReply": rapid.Custom(func(t *rapid.T) wire.Body {
-		return &wire.CatalogReply{Missing: rapid.SliceOfN(rapid.Uint64(), 0, 4).Draw(t, "missing")}
 	}),
 	"SelfProbe": rapid.Custom(func(t *rapid.T) wire.Body {
 		return &wire.SelfProbe{Record: anyRecord.Draw(t, "record")}

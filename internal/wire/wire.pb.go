@@ -3162,10 +3162,8 @@ type Refresh struct {
 	// Packed references to servers whose objects are being looked up.
 	Asked []byte `protobuf:"bytes,4,opt,name=asked,proto3" json:"asked,omitempty"`
 	// To a joining node: the sender is still handing over pointers, or has finished doing so.
-	HandingOver bool `protobuf:"varint,5,opt,name=handing_over,json=handingOver,proto3" json:"handing_over,omitempty"`
-	HandedOver  bool `protobuf:"varint,6,opt,name=handed_over,json=handedOver,proto3" json:"handed_over,omitempty"`
-	// To a joining node: packed references to the servers whose catalogs it should expect.
-	Catalogs      []byte `protobuf:"bytes,7,opt,name=catalogs,proto3" json:"catalogs,omitempty"`
+	HandingOver   bool `protobuf:"varint,5,opt,name=handing_over,json=handingOver,proto3" json:"handing_over,omitempty"`
+	HandedOver    bool `protobuf:"varint,6,opt,name=handed_over,json=handedOver,proto3" json:"handed_over,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3240,13 +3238,6 @@ func (x *Refresh) GetHandedOver() bool {
 		return x.HandedOver
 	}
 	return false
-}
-
-func (x *Refresh) GetCatalogs() []byte {
-	if x != nil {
-		return x.Catalogs
-	}
-	return nil
 }
 
 type RefreshReply struct {
@@ -7903,255 +7894,6 @@ func (x *StoreList) GetHolders() []uint64 {
 	return nil
 }
 
-// CatalogUpdate changes the copy of the sender's catalog that the receiver holds.
-type CatalogUpdate struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Server *SignedRecord          `protobuf:"bytes,1,opt,name=server,proto3" json:"server,omitempty"`
-	// The number of the session. A higher one supersedes the earlier sessions of the same generation.
-	Session uint64 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`
-	// This is the first update of the session.
-	First    bool              `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`
-	Segments []*CatalogSegment `protobuf:"bytes,4,rep,name=segments,proto3" json:"segments,omitempty"`
-	// The IDs of segments that no longer exist.
-	Dropped []uint64 `protobuf:"fixed64,5,rep,packed,name=dropped,proto3" json:"dropped,omitempty"`
-	// The session has mentioned every segment, so the receiver drops the others.
-	Listed bool `protobuf:"varint,6,opt,name=listed,proto3" json:"listed,omitempty"`
-	// The receiver may still lack segments that existed when the session began.
-	Backlog bool `protobuf:"varint,7,opt,name=backlog,proto3" json:"backlog,omitempty"`
-	// The sender no longer serves the objects, but may do so again after a restart.
-	Withdrawn     bool `protobuf:"varint,8,opt,name=withdrawn,proto3" json:"withdrawn,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *CatalogUpdate) Reset() {
-	*x = CatalogUpdate{}
-	mi := &file_wire_proto_msgTypes[85]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *CatalogUpdate) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*CatalogUpdate) ProtoMessage() {}
-
-func (x *CatalogUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[85]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use CatalogUpdate.ProtoReflect.Descriptor instead.
-func (*CatalogUpdate) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{85}
-}
-
-func (x *CatalogUpdate) GetServer() *SignedRecord {
-	if x != nil {
-		return x.Server
-	}
-	return nil
-}
-
-func (x *CatalogUpdate) GetSession() uint64 {
-	if x != nil {
-		return x.Session
-	}
-	return 0
-}
-
-func (x *CatalogUpdate) GetFirst() bool {
-	if x != nil {
-		return x.First
-	}
-	return false
-}
-
-func (x *CatalogUpdate) GetSegments() []*CatalogSegment {
-	if x != nil {
-		return x.Segments
-	}
-	return nil
-}
-
-func (x *CatalogUpdate) GetDropped() []uint64 {
-	if x != nil {
-		return x.Dropped
-	}
-	return nil
-}
-
-func (x *CatalogUpdate) GetListed() bool {
-	if x != nil {
-		return x.Listed
-	}
-	return false
-}
-
-func (x *CatalogUpdate) GetBacklog() bool {
-	if x != nil {
-		return x.Backlog
-	}
-	return false
-}
-
-func (x *CatalogUpdate) GetWithdrawn() bool {
-	if x != nil {
-		return x.Withdrawn
-	}
-	return false
-}
-
-type CatalogSegment struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	Id    uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
-	// A batch record with one root.
-	Header *SignedRecord `protobuf:"bytes,2,opt,name=header,proto3" json:"header,omitempty"`
-	LeftS  uint32        `protobuf:"varint,3,opt,name=left_s,json=leftS,proto3" json:"left_s,omitempty"`
-	// One bit for each object of the list that has been removed.
-	Removed []byte `protobuf:"bytes,4,opt,name=removed,proto3" json:"removed,omitempty"`
-	// The proof list of all objects, or empty.
-	List          []byte `protobuf:"bytes,5,opt,name=list,proto3" json:"list,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *CatalogSegment) Reset() {
-	*x = CatalogSegment{}
-	mi := &file_wire_proto_msgTypes[86]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *CatalogSegment) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*CatalogSegment) ProtoMessage() {}
-
-func (x *CatalogSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[86]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use CatalogSegment.ProtoReflect.Descriptor instead.
-func (*CatalogSegment) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{86}
-}
-
-func (x *CatalogSegment) GetId() uint64 {
-	if x != nil {
-		return x.Id
-	}
-	return 0
-}
-
-func (x *CatalogSegment) GetHeader() *SignedRecord {
-	if x != nil {
-		return x.Header
-	}
-	return nil
-}
-
-func (x *CatalogSegment) GetLeftS() uint32 {
-	if x != nil {
-		return x.LeftS
-	}
-	return 0
-}
-
-func (x *CatalogSegment) GetRemoved() []byte {
-	if x != nil {
-		return x.Removed
-	}
-	return nil
-}
-
-func (x *CatalogSegment) GetList() []byte {
-	if x != nil {
-		return x.List
-	}
-	return nil
-}
-
-type CatalogReply struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The receiver has ignored the update, because it does not know the session.
-	UnknownSession bool `protobuf:"varint,1,opt,name=unknown_session,json=unknownSession,proto3" json:"unknown_session,omitempty"`
-	// The IDs of the segments whose lists the receiver needs.
-	Missing []uint64 `protobuf:"fixed64,2,rep,packed,name=missing,proto3" json:"missing,omitempty"`
-	// The IDs of the segments for which it has no capacity.
-	Refused       []uint64 `protobuf:"fixed64,3,rep,packed,name=refused,proto3" json:"refused,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *CatalogReply) Reset() {
-	*x = CatalogReply{}
-	mi := &file_wire_proto_msgTypes[87]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *CatalogReply) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*CatalogReply) ProtoMessage() {}
-
-func (x *CatalogReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[87]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use CatalogReply.ProtoReflect.Descriptor instead.
-func (*CatalogReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{87}
-}
-
-func (x *CatalogReply) GetUnknownSession() bool {
-	if x != nil {
-		return x.UnknownSession
-	}
-	return false
-}
-
-func (x *CatalogReply) GetMissing() []uint64 {
-	if x != nil {
-		return x.Missing
-	}
-	return nil
-}
-
-func (x *CatalogReply) GetRefused() []uint64 {
-	if x != nil {
-		return x.Refused
-	}
-	return nil
-}
-
 var File_wire_proto protoreflect.FileDescriptor
 
 const file_wire_proto_rawDesc = "" +
@@ -8385,7 +8127,7 @@ const file_wire_proto_rawDesc = "" +
 	"\vIndirectAck\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x06R\x03seq\x123\n" +
 	"\afinding\x18\x02 \x01(\x0e2\x19.tapestry.wire.v1.FindingR\afinding\x12\x12\n" +
-	"\x04left\x18\x03 \x01(\bR\x04left\"\xc1\x01\n" +
+	"\x04left\x18\x03 \x01(\bR\x04left\"\xab\x01\n" +
 	"\aRefresh\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x06R\x03seq\x12\x1a\n" +
 	"\bbranches\x18\x02 \x01(\fR\bbranches\x12\x12\n" +
@@ -8393,8 +8135,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x05asked\x18\x04 \x01(\fR\x05asked\x12!\n" +
 	"\fhanding_over\x18\x05 \x01(\bR\vhandingOver\x12\x1f\n" +
 	"\vhanded_over\x18\x06 \x01(\bR\n" +
-	"handedOver\x12\x1a\n" +
-	"\bcatalogs\x18\a \x01(\fR\bcatalogs\"N\n" +
+	"handedOverJ\x04\b\a\x10\b\"N\n" +
 	"\fRefreshReply\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x06R\x03seq\x12\x16\n" +
 	"\x06differ\x18\x02 \x01(\fR\x06differ\x12\x14\n" +
@@ -8791,26 +8532,7 @@ const file_wire_proto_rawDesc = "" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\"9\n" +
 	"\tStoreList\x12\x12\n" +
 	"\x04urls\x18\x01 \x03(\tR\x04urls\x12\x18\n" +
-	"\aholders\x18\x02 \x03(\x04R\aholders\"\x9f\x02\n" +
-	"\rCatalogUpdate\x126\n" +
-	"\x06server\x18\x01 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06server\x12\x18\n" +
-	"\asession\x18\x02 \x01(\x04R\asession\x12\x14\n" +
-	"\x05first\x18\x03 \x01(\bR\x05first\x12<\n" +
-	"\bsegments\x18\x04 \x03(\v2 .tapestry.wire.v1.CatalogSegmentR\bsegments\x12\x18\n" +
-	"\adropped\x18\x05 \x03(\x06R\adropped\x12\x16\n" +
-	"\x06listed\x18\x06 \x01(\bR\x06listed\x12\x18\n" +
-	"\abacklog\x18\a \x01(\bR\abacklog\x12\x1c\n" +
-	"\twithdrawn\x18\b \x01(\bR\twithdrawn\"\x9d\x01\n" +
-	"\x0eCatalogSegment\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x06R\x02id\x126\n" +
-	"\x06header\x18\x02 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06header\x12\x15\n" +
-	"\x06left_s\x18\x03 \x01(\rR\x05leftS\x12\x18\n" +
-	"\aremoved\x18\x04 \x01(\fR\aremoved\x12\x12\n" +
-	"\x04list\x18\x05 \x01(\fR\x04list\"k\n" +
-	"\fCatalogReply\x12'\n" +
-	"\x0funknown_session\x18\x01 \x01(\bR\x0eunknownSession\x12\x18\n" +
-	"\amissing\x18\x02 \x03(\x06R\amissing\x12\x18\n" +
-	"\arefused\x18\x03 \x03(\x06R\arefused*O\n" +
+	"\aholders\x18\x02 \x03(\x04R\aholders*O\n" +
 	"\x03Use\x12\f\n" +
 	"\bUSE_NONE\x10\x00\x12\r\n" +
 	"\tUSE_SPARE\x10\x01\x12\f\n" +
@@ -8884,7 +8606,7 @@ func file_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 88)
+var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 85)
 var file_wire_proto_goTypes = []any{
 	(Use)(0),                 // 0: tapestry.wire.v1.Use
 	(Finding)(0),             // 1: tapestry.wire.v1.Finding
@@ -8978,116 +8700,110 @@ var file_wire_proto_goTypes = []any{
 	(*StoreRequest)(nil),     // 89: tapestry.wire.v1.StoreRequest
 	(*StoreReply)(nil),       // 90: tapestry.wire.v1.StoreReply
 	(*StoreList)(nil),        // 91: tapestry.wire.v1.StoreList
-	(*CatalogUpdate)(nil),    // 92: tapestry.wire.v1.CatalogUpdate
-	(*CatalogSegment)(nil),   // 93: tapestry.wire.v1.CatalogSegment
-	(*CatalogReply)(nil),     // 94: tapestry.wire.v1.CatalogReply
 }
 var file_wire_proto_depIdxs = []int32{
-	14,  // 0: tapestry.wire.v1.Frame.hello:type_name -> tapestry.wire.v1.Hello
-	15,  // 1: tapestry.wire.v1.Frame.beacon:type_name -> tapestry.wire.v1.Beacon
-	16,  // 2: tapestry.wire.v1.Frame.beacon_ack:type_name -> tapestry.wire.v1.BeaconAck
-	17,  // 3: tapestry.wire.v1.Frame.unlink:type_name -> tapestry.wire.v1.Unlink
-	18,  // 4: tapestry.wire.v1.Frame.leave:type_name -> tapestry.wire.v1.Leave
-	19,  // 5: tapestry.wire.v1.Frame.leaf_set:type_name -> tapestry.wire.v1.LeafSet
-	20,  // 6: tapestry.wire.v1.Frame.row:type_name -> tapestry.wire.v1.Row
-	21,  // 7: tapestry.wire.v1.Frame.record_request:type_name -> tapestry.wire.v1.RecordRequest
-	22,  // 8: tapestry.wire.v1.Frame.records:type_name -> tapestry.wire.v1.Records
-	49,  // 9: tapestry.wire.v1.Frame.routed:type_name -> tapestry.wire.v1.Routed
-	50,  // 10: tapestry.wire.v1.Frame.ack:type_name -> tapestry.wire.v1.Ack
-	23,  // 11: tapestry.wire.v1.Frame.multicast:type_name -> tapestry.wire.v1.Multicast
-	26,  // 12: tapestry.wire.v1.Frame.multicast_ack:type_name -> tapestry.wire.v1.MulticastAck
-	29,  // 13: tapestry.wire.v1.Frame.inserted:type_name -> tapestry.wire.v1.Inserted
-	30,  // 14: tapestry.wire.v1.Frame.strangers:type_name -> tapestry.wire.v1.Strangers
-	31,  // 15: tapestry.wire.v1.Frame.witness:type_name -> tapestry.wire.v1.Witness
-	32,  // 16: tapestry.wire.v1.Frame.witness_reply:type_name -> tapestry.wire.v1.WitnessReply
-	33,  // 17: tapestry.wire.v1.Frame.indirect_probe:type_name -> tapestry.wire.v1.IndirectProbe
-	34,  // 18: tapestry.wire.v1.Frame.indirect_ack:type_name -> tapestry.wire.v1.IndirectAck
-	35,  // 19: tapestry.wire.v1.Frame.refresh:type_name -> tapestry.wire.v1.Refresh
-	36,  // 20: tapestry.wire.v1.Frame.refresh_reply:type_name -> tapestry.wire.v1.RefreshReply
-	37,  // 21: tapestry.wire.v1.Frame.listing:type_name -> tapestry.wire.v1.Listing
-	38,  // 22: tapestry.wire.v1.Frame.wanted:type_name -> tapestry.wire.v1.Wanted
-	40,  // 23: tapestry.wire.v1.Frame.deposit:type_name -> tapestry.wire.v1.Deposit
-	41,  // 24: tapestry.wire.v1.Frame.placed:type_name -> tapestry.wire.v1.Placed
-	42,  // 25: tapestry.wire.v1.Frame.offer:type_name -> tapestry.wire.v1.Offer
-	44,  // 26: tapestry.wire.v1.Frame.receipt:type_name -> tapestry.wire.v1.Receipt
-	47,  // 27: tapestry.wire.v1.Frame.slice:type_name -> tapestry.wire.v1.Slice
-	8,   // 28: tapestry.wire.v1.NodeRecord.admission:type_name -> tapestry.wire.v1.SignedRecord
-	8,   // 29: tapestry.wire.v1.BatchPart.header:type_name -> tapestry.wire.v1.SignedRecord
-	8,   // 30: tapestry.wire.v1.Hello.record:type_name -> tapestry.wire.v1.SignedRecord
-	0,   // 31: tapestry.wire.v1.Beacon.use:type_name -> tapestry.wire.v1.Use
-	8,   // 32: tapestry.wire.v1.Records.records:type_name -> tapestry.wire.v1.SignedRecord
-	24,  // 33: tapestry.wire.v1.Multicast.insertion:type_name -> tapestry.wire.v1.Insertion
-	25,  // 34: tapestry.wire.v1.Multicast.announcement:type_name -> tapestry.wire.v1.Announcement
-	25,  // 35: tapestry.wire.v1.Multicast.question:type_name -> tapestry.wire.v1.Announcement
-	8,   // 36: tapestry.wire.v1.Insertion.record:type_name -> tapestry.wire.v1.SignedRecord
-	8,   // 37: tapestry.wire.v1.Announcement.origin:type_name -> tapestry.wire.v1.SignedRecord
-	28,  // 38: tapestry.wire.v1.MulticastAck.unanswered:type_name -> tapestry.wire.v1.Unanswered
-	27,  // 39: tapestry.wire.v1.MulticastAck.sources:type_name -> tapestry.wire.v1.Source
-	8,   // 40: tapestry.wire.v1.WitnessReply.named:type_name -> tapestry.wire.v1.SignedRecord
-	1,   // 41: tapestry.wire.v1.IndirectAck.finding:type_name -> tapestry.wire.v1.Finding
-	2,   // 42: tapestry.wire.v1.Listing.copy:type_name -> tapestry.wire.v1.Copy
-	39,  // 43: tapestry.wire.v1.Listing.pulse:type_name -> tapestry.wire.v1.Pulse
-	2,   // 44: tapestry.wire.v1.Wanted.copy:type_name -> tapestry.wire.v1.Copy
-	8,   // 45: tapestry.wire.v1.Deposit.server:type_name -> tapestry.wire.v1.SignedRecord
-	2,   // 46: tapestry.wire.v1.Deposit.copy:type_name -> tapestry.wire.v1.Copy
-	39,  // 47: tapestry.wire.v1.Deposit.pulse:type_name -> tapestry.wire.v1.Pulse
-	48,  // 48: tapestry.wire.v1.Deposit.laid:type_name -> tapestry.wire.v1.Laid
-	12,  // 49: tapestry.wire.v1.Deposit.parts:type_name -> tapestry.wire.v1.BatchPart
-	8,   // 50: tapestry.wire.v1.Offer.server:type_name -> tapestry.wire.v1.SignedRecord
-	2,   // 51: tapestry.wire.v1.Offer.copy:type_name -> tapestry.wire.v1.Copy
-	39,  // 52: tapestry.wire.v1.Offer.pulse:type_name -> tapestry.wire.v1.Pulse
-	43,  // 53: tapestry.wire.v1.Offer.ranges:type_name -> tapestry.wire.v1.OfferedRange
-	8,   // 54: tapestry.wire.v1.OfferedRange.header:type_name -> tapestry.wire.v1.SignedRecord
-	45,  // 55: tapestry.wire.v1.Receipt.states:type_name -> tapestry.wire.v1.RangeState
-	46,  // 56: tapestry.wire.v1.Receipt.pulls:type_name -> tapestry.wire.v1.Pull
-	5,   // 57: tapestry.wire.v1.RangeState.limit:type_name -> tapestry.wire.v1.Limit
-	8,   // 58: tapestry.wire.v1.Laid.pointer:type_name -> tapestry.wire.v1.SignedRecord
-	3,   // 59: tapestry.wire.v1.Routed.body_kind:type_name -> tapestry.wire.v1.BodyKind
-	51,  // 60: tapestry.wire.v1.Routed.notes:type_name -> tapestry.wire.v1.HopNote
-	4,   // 61: tapestry.wire.v1.Routed.refusal:type_name -> tapestry.wire.v1.Refusal
-	5,   // 62: tapestry.wire.v1.Routed.limit:type_name -> tapestry.wire.v1.Limit
-	6,   // 63: tapestry.wire.v1.HopNote.rule:type_name -> tapestry.wire.v1.Rule
-	8,   // 64: tapestry.wire.v1.Join.record:type_name -> tapestry.wire.v1.SignedRecord
-	54,  // 65: tapestry.wire.v1.Join.lent:type_name -> tapestry.wire.v1.Loan
-	8,   // 66: tapestry.wire.v1.JoinReply.records:type_name -> tapestry.wire.v1.SignedRecord
-	54,  // 67: tapestry.wire.v1.JoinReply.lent:type_name -> tapestry.wire.v1.Loan
-	8,   // 68: tapestry.wire.v1.Loan.lender:type_name -> tapestry.wire.v1.SignedRecord
-	8,   // 69: tapestry.wire.v1.SelfProbe.record:type_name -> tapestry.wire.v1.SignedRecord
-	8,   // 70: tapestry.wire.v1.SelfProbeReply.leaves:type_name -> tapestry.wire.v1.SignedRecord
-	8,   // 71: tapestry.wire.v1.SelfProbeReply.rows:type_name -> tapestry.wire.v1.SignedRecord
-	8,   // 72: tapestry.wire.v1.Publish.pointer:type_name -> tapestry.wire.v1.SignedRecord
-	8,   // 73: tapestry.wire.v1.Publish.server:type_name -> tapestry.wire.v1.SignedRecord
-	39,  // 74: tapestry.wire.v1.Publish.pulse:type_name -> tapestry.wire.v1.Pulse
-	63,  // 75: tapestry.wire.v1.LocateReply.replicas:type_name -> tapestry.wire.v1.FoundReplica
-	8,   // 76: tapestry.wire.v1.LocateReply.nearest:type_name -> tapestry.wire.v1.SignedRecord
-	62,  // 77: tapestry.wire.v1.LocateReply.confirmed:type_name -> tapestry.wire.v1.ConfirmedReplica
-	8,   // 78: tapestry.wire.v1.LocateReply.testimony:type_name -> tapestry.wire.v1.SignedRecord
-	8,   // 79: tapestry.wire.v1.FoundReplica.pointer:type_name -> tapestry.wire.v1.SignedRecord
-	8,   // 80: tapestry.wire.v1.FoundReplica.server:type_name -> tapestry.wire.v1.SignedRecord
-	8,   // 81: tapestry.wire.v1.AppMessage.origin:type_name -> tapestry.wire.v1.SignedRecord
-	8,   // 82: tapestry.wire.v1.StreamHello.admission:type_name -> tapestry.wire.v1.SignedRecord
-	68,  // 83: tapestry.wire.v1.ValueRequest.page:type_name -> tapestry.wire.v1.ValuePage
-	68,  // 84: tapestry.wire.v1.ValueReply.page:type_name -> tapestry.wire.v1.ValuePage
-	71,  // 85: tapestry.wire.v1.MergedValue.clocks:type_name -> tapestry.wire.v1.Clock
-	28,  // 86: tapestry.wire.v1.GatherReply.unanswered:type_name -> tapestry.wire.v1.Unanswered
-	79,  // 87: tapestry.wire.v1.ServersGossip.more:type_name -> tapestry.wire.v1.ServersDigest
-	80,  // 88: tapestry.wire.v1.ServersAnswer.more_wants:type_name -> tapestry.wire.v1.ServersWants
-	82,  // 89: tapestry.wire.v1.RegisterRecord.promised:type_name -> tapestry.wire.v1.Ballot
-	82,  // 90: tapestry.wire.v1.RegisterRecord.accepted:type_name -> tapestry.wire.v1.Ballot
-	83,  // 91: tapestry.wire.v1.RegisterRecord.state:type_name -> tapestry.wire.v1.RegisterState
-	82,  // 92: tapestry.wire.v1.RegisterRequest.ballot:type_name -> tapestry.wire.v1.Ballot
-	83,  // 93: tapestry.wire.v1.RegisterRequest.state:type_name -> tapestry.wire.v1.RegisterState
-	82,  // 94: tapestry.wire.v1.RegisterRequest.next:type_name -> tapestry.wire.v1.Ballot
-	84,  // 95: tapestry.wire.v1.RegisterReply.record:type_name -> tapestry.wire.v1.RegisterRecord
-	88,  // 96: tapestry.wire.v1.GuestReply.words:type_name -> tapestry.wire.v1.GuestWord
-	8,   // 97: tapestry.wire.v1.CatalogUpdate.server:type_name -> tapestry.wire.v1.SignedRecord
-	93,  // 98: tapestry.wire.v1.CatalogUpdate.segments:type_name -> tapestry.wire.v1.CatalogSegment
-	8,   // 99: tapestry.wire.v1.CatalogSegment.header:type_name -> tapestry.wire.v1.SignedRecord
-	100, // [100:100] is the sub-list for method output_type
-	100, // [100:100] is the sub-list for method input_type
-	100, // [100:100] is the sub-list for extension type_name
-	100, // [100:100] is the sub-list for extension extendee
-	0,   // [0:100] is the sub-list for field type_name
+	14, // 0: tapestry.wire.v1.Frame.hello:type_name -> tapestry.wire.v1.Hello
+	15, // 1: tapestry.wire.v1.Frame.beacon:type_name -> tapestry.wire.v1.Beacon
+	16, // 2: tapestry.wire.v1.Frame.beacon_ack:type_name -> tapestry.wire.v1.BeaconAck
+	17, // 3: tapestry.wire.v1.Frame.unlink:type_name -> tapestry.wire.v1.Unlink
+	18, // 4: tapestry.wire.v1.Frame.leave:type_name -> tapestry.wire.v1.Leave
+	19, // 5: tapestry.wire.v1.Frame.leaf_set:type_name -> tapestry.wire.v1.LeafSet
+	20, // 6: tapestry.wire.v1.Frame.row:type_name -> tapestry.wire.v1.Row
+	21, // 7: tapestry.wire.v1.Frame.record_request:type_name -> tapestry.wire.v1.RecordRequest
+	22, // 8: tapestry.wire.v1.Frame.records:type_name -> tapestry.wire.v1.Records
+	49, // 9: tapestry.wire.v1.Frame.routed:type_name -> tapestry.wire.v1.Routed
+	50, // 10: tapestry.wire.v1.Frame.ack:type_name -> tapestry.wire.v1.Ack
+	23, // 11: tapestry.wire.v1.Frame.multicast:type_name -> tapestry.wire.v1.Multicast
+	26, // 12: tapestry.wire.v1.Frame.multicast_ack:type_name -> tapestry.wire.v1.MulticastAck
+	29, // 13: tapestry.wire.v1.Frame.inserted:type_name -> tapestry.wire.v1.Inserted
+	30, // 14: tapestry.wire.v1.Frame.strangers:type_name -> tapestry.wire.v1.Strangers
+	31, // 15: tapestry.wire.v1.Frame.witness:type_name -> tapestry.wire.v1.Witness
+	32, // 16: tapestry.wire.v1.Frame.witness_reply:type_name -> tapestry.wire.v1.WitnessReply
+	33, // 17: tapestry.wire.v1.Frame.indirect_probe:type_name -> tapestry.wire.v1.IndirectProbe
+	34, // 18: tapestry.wire.v1.Frame.indirect_ack:type_name -> tapestry.wire.v1.IndirectAck
+	35, // 19: tapestry.wire.v1.Frame.refresh:type_name -> tapestry.wire.v1.Refresh
+	36, // 20: tapestry.wire.v1.Frame.refresh_reply:type_name -> tapestry.wire.v1.RefreshReply
+	37, // 21: tapestry.wire.v1.Frame.listing:type_name -> tapestry.wire.v1.Listing
+	38, // 22: tapestry.wire.v1.Frame.wanted:type_name -> tapestry.wire.v1.Wanted
+	40, // 23: tapestry.wire.v1.Frame.deposit:type_name -> tapestry.wire.v1.Deposit
+	41, // 24: tapestry.wire.v1.Frame.placed:type_name -> tapestry.wire.v1.Placed
+	42, // 25: tapestry.wire.v1.Frame.offer:type_name -> tapestry.wire.v1.Offer
+	44, // 26: tapestry.wire.v1.Frame.receipt:type_name -> tapestry.wire.v1.Receipt
+	47, // 27: tapestry.wire.v1.Frame.slice:type_name -> tapestry.wire.v1.Slice
+	8,  // 28: tapestry.wire.v1.NodeRecord.admission:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 29: tapestry.wire.v1.BatchPart.header:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 30: tapestry.wire.v1.Hello.record:type_name -> tapestry.wire.v1.SignedRecord
+	0,  // 31: tapestry.wire.v1.Beacon.use:type_name -> tapestry.wire.v1.Use
+	8,  // 32: tapestry.wire.v1.Records.records:type_name -> tapestry.wire.v1.SignedRecord
+	24, // 33: tapestry.wire.v1.Multicast.insertion:type_name -> tapestry.wire.v1.Insertion
+	25, // 34: tapestry.wire.v1.Multicast.announcement:type_name -> tapestry.wire.v1.Announcement
+	25, // 35: tapestry.wire.v1.Multicast.question:type_name -> tapestry.wire.v1.Announcement
+	8,  // 36: tapestry.wire.v1.Insertion.record:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 37: tapestry.wire.v1.Announcement.origin:type_name -> tapestry.wire.v1.SignedRecord
+	28, // 38: tapestry.wire.v1.MulticastAck.unanswered:type_name -> tapestry.wire.v1.Unanswered
+	27, // 39: tapestry.wire.v1.MulticastAck.sources:type_name -> tapestry.wire.v1.Source
+	8,  // 40: tapestry.wire.v1.WitnessReply.named:type_name -> tapestry.wire.v1.SignedRecord
+	1,  // 41: tapestry.wire.v1.IndirectAck.finding:type_name -> tapestry.wire.v1.Finding
+	2,  // 42: tapestry.wire.v1.Listing.copy:type_name -> tapestry.wire.v1.Copy
+	39, // 43: tapestry.wire.v1.Listing.pulse:type_name -> tapestry.wire.v1.Pulse
+	2,  // 44: tapestry.wire.v1.Wanted.copy:type_name -> tapestry.wire.v1.Copy
+	8,  // 45: tapestry.wire.v1.Deposit.server:type_name -> tapestry.wire.v1.SignedRecord
+	2,  // 46: tapestry.wire.v1.Deposit.copy:type_name -> tapestry.wire.v1.Copy
+	39, // 47: tapestry.wire.v1.Deposit.pulse:type_name -> tapestry.wire.v1.Pulse
+	48, // 48: tapestry.wire.v1.Deposit.laid:type_name -> tapestry.wire.v1.Laid
+	12, // 49: tapestry.wire.v1.Deposit.parts:type_name -> tapestry.wire.v1.BatchPart
+	8,  // 50: tapestry.wire.v1.Offer.server:type_name -> tapestry.wire.v1.SignedRecord
+	2,  // 51: tapestry.wire.v1.Offer.copy:type_name -> tapestry.wire.v1.Copy
+	39, // 52: tapestry.wire.v1.Offer.pulse:type_name -> tapestry.wire.v1.Pulse
+	43, // 53: tapestry.wire.v1.Offer.ranges:type_name -> tapestry.wire.v1.OfferedRange
+	8,  // 54: tapestry.wire.v1.OfferedRange.header:type_name -> tapestry.wire.v1.SignedRecord
+	45, // 55: tapestry.wire.v1.Receipt.states:type_name -> tapestry.wire.v1.RangeState
+	46, // 56: tapestry.wire.v1.Receipt.pulls:type_name -> tapestry.wire.v1.Pull
+	5,  // 57: tapestry.wire.v1.RangeState.limit:type_name -> tapestry.wire.v1.Limit
+	8,  // 58: tapestry.wire.v1.Laid.pointer:type_name -> tapestry.wire.v1.SignedRecord
+	3,  // 59: tapestry.wire.v1.Routed.body_kind:type_name -> tapestry.wire.v1.BodyKind
+	51, // 60: tapestry.wire.v1.Routed.notes:type_name -> tapestry.wire.v1.HopNote
+	4,  // 61: tapestry.wire.v1.Routed.refusal:type_name -> tapestry.wire.v1.Refusal
+	5,  // 62: tapestry.wire.v1.Routed.limit:type_name -> tapestry.wire.v1.Limit
+	6,  // 63: tapestry.wire.v1.HopNote.rule:type_name -> tapestry.wire.v1.Rule
+	8,  // 64: tapestry.wire.v1.Join.record:type_name -> tapestry.wire.v1.SignedRecord
+	54, // 65: tapestry.wire.v1.Join.lent:type_name -> tapestry.wire.v1.Loan
+	8,  // 66: tapestry.wire.v1.JoinReply.records:type_name -> tapestry.wire.v1.SignedRecord
+	54, // 67: tapestry.wire.v1.JoinReply.lent:type_name -> tapestry.wire.v1.Loan
+	8,  // 68: tapestry.wire.v1.Loan.lender:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 69: tapestry.wire.v1.SelfProbe.record:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 70: tapestry.wire.v1.SelfProbeReply.leaves:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 71: tapestry.wire.v1.SelfProbeReply.rows:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 72: tapestry.wire.v1.Publish.pointer:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 73: tapestry.wire.v1.Publish.server:type_name -> tapestry.wire.v1.SignedRecord
+	39, // 74: tapestry.wire.v1.Publish.pulse:type_name -> tapestry.wire.v1.Pulse
+	63, // 75: tapestry.wire.v1.LocateReply.replicas:type_name -> tapestry.wire.v1.FoundReplica
+	8,  // 76: tapestry.wire.v1.LocateReply.nearest:type_name -> tapestry.wire.v1.SignedRecord
+	62, // 77: tapestry.wire.v1.LocateReply.confirmed:type_name -> tapestry.wire.v1.ConfirmedReplica
+	8,  // 78: tapestry.wire.v1.LocateReply.testimony:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 79: tapestry.wire.v1.FoundReplica.pointer:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 80: tapestry.wire.v1.FoundReplica.server:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 81: tapestry.wire.v1.AppMessage.origin:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 82: tapestry.wire.v1.StreamHello.admission:type_name -> tapestry.wire.v1.SignedRecord
+	68, // 83: tapestry.wire.v1.ValueRequest.page:type_name -> tapestry.wire.v1.ValuePage
+	68, // 84: tapestry.wire.v1.ValueReply.page:type_name -> tapestry.wire.v1.ValuePage
+	71, // 85: tapestry.wire.v1.MergedValue.clocks:type_name -> tapestry.wire.v1.Clock
+	28, // 86: tapestry.wire.v1.GatherReply.unanswered:type_name -> tapestry.wire.v1.Unanswered
+	79, // 87: tapestry.wire.v1.ServersGossip.more:type_name -> tapestry.wire.v1.ServersDigest
+	80, // 88: tapestry.wire.v1.ServersAnswer.more_wants:type_name -> tapestry.wire.v1.ServersWants
+	82, // 89: tapestry.wire.v1.RegisterRecord.promised:type_name -> tapestry.wire.v1.Ballot
+	82, // 90: tapestry.wire.v1.RegisterRecord.accepted:type_name -> tapestry.wire.v1.Ballot
+	83, // 91: tapestry.wire.v1.RegisterRecord.state:type_name -> tapestry.wire.v1.RegisterState
+	82, // 92: tapestry.wire.v1.RegisterRequest.ballot:type_name -> tapestry.wire.v1.Ballot
+	83, // 93: tapestry.wire.v1.RegisterRequest.state:type_name -> tapestry.wire.v1.RegisterState
+	82, // 94: tapestry.wire.v1.RegisterRequest.next:type_name -> tapestry.wire.v1.Ballot
+	84, // 95: tapestry.wire.v1.RegisterReply.record:type_name -> tapestry.wire.v1.RegisterRecord
+	88, // 96: tapestry.wire.v1.GuestReply.words:type_name -> tapestry.wire.v1.GuestWord
+	97, // [97:97] is the sub-list for method output_type
+	97, // [97:97] is the sub-list for method input_type
+	97, // [97:97] is the sub-list for extension type_name
+	97, // [97:97] is the sub-list for extension extendee
+	0,  // [0:97] is the sub-list for field type_name
 }
 
 func init() { file_wire_proto_init() }
@@ -9131,7 +8847,7 @@ func file_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_proto_rawDesc), len(file_wire_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   88,
+			NumMessages:   85,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -46,7 +46,6 @@
 //	mover           move.go             decides when pointers and key ranges move
 //	servers         servers.go          verifies records and tokens, and tracks liveness
 //	deposits        deposit.go          stores arriving pointers, in chunks
-//	catalogs        compat_catalogs.go  receives the catalogs of release 0.3.0
 //	runStates       run_state.go        holds runs: large batches that are placed by key range
 //	offers          run_offer.go        offers ranges, and supplies their objects
 //	pulls           run_pull.go         fetches and releases the objects of offered ranges

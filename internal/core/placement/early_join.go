@@ -11,7 +11,7 @@ import (
 )
 
 // A join must not take longer because the overlay holds many objects. If a hand-over is not done
-// quickly, or catalogs exist, this node sends the joining node a notice of what is still to come.
+// quickly, this node sends the joining node a notice of what is still to come.
 // Once the notice is confirmed, the join proceeds. The new member reports no object absent until
 // the transfers have finished (pointers.Transfers.Incomplete).
 
@@ -28,13 +28,13 @@ const (
 
 // allowEarlyJoin schedules the first notice of a hand-over that has just begun.
 func (ho *handOvers) allowEarlyJoin(e env.Env, h *handOver) {
-	if h.to.IsZero() || !understands(ho.peers, h.to, wire.Catalogs) {
+	if h.to.IsZero() || !understands(ho.peers, h.to, wire.EarlyJoins) {
 		return
 	}
 	h.early, h.noticeAt = true, e.Now().Add(noticeDelay)
 	to := ho.holders.find(h.to)
 	longQueue := to != nil && len(to.queue) > fewPointers
-	if !h.cursor.Done() || longQueue || len(ho.catalogs.expected(e, h.to)) > 0 {
+	if !h.cursor.Done() || longQueue {
 		h.noticeAt = e.Now()
 		ho.sendNotice(e, h)
 	}
@@ -48,7 +48,7 @@ func (ho *handOvers) sendNotice(e env.Env, h *handOver) {
 			h.notice = e.Rand().Uint64() | 1
 		}
 		if !h.released {
-			m.Seq, m.Catalogs = h.notice, ho.catalogs.expected(e, h.to)
+			m.Seq = h.notice
 		}
 		e.Send(h.to, m)
 		h.noticeAt = e.Now().Add(noticeInterval)
@@ -77,8 +77,5 @@ func (ho *handOvers) onNotice(e env.Env, from idspace.ID, m *wire.Refresh) {
 		ho.store.Awaited.Received(t, e.Now())
 	case m.HandingOver && (joining || ho.store.Awaited.Awaits(t, e.Now())):
 		ho.store.Awaited.Await(t, e.Now())
-	}
-	if joining {
-		ho.catalogs.await(e, m.Catalogs)
 	}
 }

@@ -23,7 +23,6 @@ type handOvers struct {
 	holders      *holders
 	outbox       *outbox
 	mover        *mover
-	catalogs     *catalogs
 	repeatOffers func(to idspace.ID)
 	runsAreBusy  func(to idspace.ID) bool
 

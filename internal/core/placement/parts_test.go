@@ -266,18 +266,6 @@ func TestDepositsAreStoredInChunks(t *testing.T) {
 	f.want("pointers", f.store.Len(), len(guids))
 }
 
-func TestCatalogsRejectEarlierSession(t *testing.T) {
-	f := newFixture(t)
-	cs := &catalogs{space: idspace.Hex, network: envtest.Network, store: f.store, held: make(map[idspace.ID]*heldCatalog)}
-	begin := func(session uint64) error {
-		_, err := cs.beginUpdate(f, f.peer, &wire.CatalogUpdate{Server: envtest.Node("peer", 1), Session: session, First: true})
-		return err
-	}
-	f.want("first session", begin(1), nil)
-	f.want("second session", begin(2), nil)
-	f.want("first session again", begin(1), ErrUnknownSession)
-}
-
 func TestRunStatesDoNotWakeDeletedRun(t *testing.T) {
 	f := newFixture(t)
 	rs, st := f.storeRun()

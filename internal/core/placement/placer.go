@@ -72,7 +72,6 @@ type Placer struct {
 	full      *fullBranches
 	indexes   *indexCache
 	deposits  *deposits
-	catalogs  *catalogs
 	states    *runStates
 	offers    *offers
 	pulls     *pulls
@@ -90,7 +89,7 @@ func New(cfg Config, deps Deps) *Placer {
 	pl.buildRunParts(cfg, deps)
 	pl.handOvers = &handOvers{
 		store: deps.Store, tables: deps.Tables, peers: deps.Peers,
-		timers: pl.timers, holders: pl.holders, outbox: pl.outbox, mover: pl.mover, catalogs: pl.catalogs,
+		timers: pl.timers, holders: pl.holders, outbox: pl.outbox, mover: pl.mover,
 		repeatOffers: pl.offers.repeatAll, runsAreBusy: pl.runs.busy,
 	}
 	return pl
@@ -156,11 +155,6 @@ func (pl *Placer) buildPointerParts(cfg Config, deps Deps) {
 
 // buildRunParts builds the parts that place runs, on top of those for pointers.
 func (pl *Placer) buildRunParts(cfg Config, deps Deps) {
-	pl.catalogs = &catalogs{
-		space: cfg.Space, network: cfg.Network, store: deps.Store, links: deps.Links,
-		servers: pl.servers,
-		held:    make(map[idspace.ID]*heldCatalog),
-	}
 	runTable := &deps.Store.RunTable
 	pl.states = &runStates{space: cfg.Space, runTable: runTable, byRun: make(map[*pointers.Run]*runState)}
 	receipts := new(receipts)
@@ -185,7 +179,7 @@ func (pl *Placer) buildRunParts(cfg Config, deps Deps) {
 		isolated: deps.Isolated, trusting: cfg.Trusting,
 		timers: pl.timers, mover: pl.mover, servers: pl.servers, full: pl.full, states: pl.states,
 		receipts: receipts, offers: pl.offers, pulls: pl.pulls, expander: expander,
-		responds: pl.holders.responds, armToken: pl.leases.armToken, dropCatalog: pl.catalogs.drop,
+		responds: pl.holders.responds, armToken: pl.leases.armToken,
 	}
 }
 

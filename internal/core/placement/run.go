@@ -16,25 +16,24 @@ import (
 // Invariant: messages and table changes only record the change, and wake the run. reconcile then
 // derives everything else from the run's state.
 type runs struct {
-	self        idspace.ID
-	space       idspace.Space
-	runTable    *pointers.RunTable
-	tables      *surrogate.Tables
-	peers       Peers
-	isolated    func() bool // may be nil
-	trusting    bool
-	timers      *timers
-	mover       *mover
-	servers     *servers
-	full        *fullBranches
-	states      *runStates
-	receipts    *receipts
-	offers      *offers
-	pulls       *pulls
-	expander    *expander
-	responds    func(peer idspace.ID) bool
-	armToken    func(env.Env)
-	dropCatalog func(e env.Env, server idspace.ID)
+	self     idspace.ID
+	space    idspace.Space
+	runTable *pointers.RunTable
+	tables   *surrogate.Tables
+	peers    Peers
+	isolated func() bool // may be nil
+	trusting bool
+	timers   *timers
+	mover    *mover
+	servers  *servers
+	full     *fullBranches
+	states   *runStates
+	receipts *receipts
+	offers   *offers
+	pulls    *pulls
+	expander *expander
+	responds func(peer idspace.ID) bool
+	armToken func(env.Env)
 
 	publisher RunPublisher // needed only for own runs
 }

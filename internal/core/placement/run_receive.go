@@ -70,9 +70,6 @@ func (rn *runs) onOffer(e env.Env, from idspace.ID, m *wire.Offer) (accepted boo
 		return false
 	}
 	rn.mover.beforeDeposit(e, from)
-	if d.Server.Node().Understands(wire.Runs) {
-		rn.dropCatalog(e, d.Server.ID)
-	}
 	for _, r := range m.Ranges {
 		rec, err := rn.servers.readHeader(r.Header, d.Server)
 		if err != nil || int(r.Salt) >= rec.Salts() || rec.Count > wire.MaxItems {
@@ -202,7 +199,7 @@ func (rn *runs) report(e env.Env, st *runState) {
 			in.vacating = in.vacating.Intersect(p.Vacating)
 			p.Vacating = p.Vacating.Intersect(in.Keys).Union(in.vacating)
 		}
-		if in.Version == 0 || (!in.owed && p == in.reported) { // A catalog has no version, and no receipts.
+		if !in.owed && p == in.reported {
 			continue
 		}
 		urgent := in.owed || p.Missing == p.Refused || p.Settling != in.reported.Settling

@@ -11,11 +11,9 @@ import (
 // A node joins without waiting for the pointers that it becomes responsible for, because there may
 // be millions. Until they have arrived, it must not claim that an object is absent.
 
-// A Transfer identifies pointers that are on their way to this node: the catalog of a server, or a
-// neighbor's hand-over.
+// A Transfer identifies pointers that are on their way to this node: a neighbor's hand-over.
 type Transfer struct {
-	From    wire.ServerRef
-	Catalog bool
+	From wire.ServerRef
 }
 
 // Transfers is the part of a Store that tracks the unfinished transfers.

@@ -50,13 +50,6 @@ type digitGroup struct {
 	objects int
 }
 
-// A SignedSegment is a segment with its header.
-type SignedSegment struct {
-	catalog.Contents
-	Signed *wire.SignedRecord
-	Record *wire.BatchRecord // decoded Signed
-}
-
 // RunStatus says which objects of a node's runs are not placed, and why. The numbers are estimates,
 // but are zero only if all objects are placed.
 type RunStatus struct {

@@ -18,7 +18,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
-	"github.com/tapestry-dolr/tapestry/internal/core/placement"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
@@ -56,7 +55,7 @@ type Node struct {
 	key          crypto.PrivKey
 	self         idspace.ID
 	linkProtocol protocol.ID
-	core         core // nil if a test runs a fake state machine
+	core         node.View // nil if a test runs a fake state machine
 	clock        clock
 	jobs         *job.Group
 	mailbox      *mailbox.Mailbox[task]
@@ -95,12 +94,6 @@ type Node struct {
 	events      event.Subscription
 	detach      func()             // see nodehost.Host.Attach
 	flushEvents chan chan struct{} // asks watchHost to handle the queued events; see Settle
-}
-
-// core is a *node.Node. It hides that type from importers; see node.View.
-type core interface {
-	node.View
-	StepCatalogs(env.World, func(env.Env, placement.CatalogHolder))
 }
 
 // watchHost handles events of the libp2p host. Every 17 hours, when half of the lease's tokens are

@@ -16,7 +16,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/access"
-	"github.com/tapestry-dolr/tapestry/internal/service/catalogs"
 	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
 	"github.com/tapestry-dolr/tapestry/internal/service/formats"
@@ -61,7 +60,6 @@ type Stack struct {
 	Overlay *overlay.Node
 
 	Access    *access.Service
-	Catalogs  *catalogs.Service
 	Endpoint  *endpoint.Endpoint
 	Fanout    *fanout.Service
 	Gather    *gather.Service
@@ -90,7 +88,7 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 			return nil, nil, overlay.DatastoreError(err)
 		}
 	}
-	s = &Stack{Overlay: n, Catalogs: catalogs.New(n), Gather: gather.New(n)}
+	s = &Stack{Overlay: n, Gather: gather.New(n)}
 	cfg.Publisher.InternalApps = []string{overlay.PeerApp, guests.DelegateApp, register.App}
 	cfg.Publisher.Guests = cfg.Guests.Enabled()
 	cfg.Fanout.Self, cfg.Fanout.Network, cfg.Fanout.Key = n.Self, n.Network, n.Host.Key()
@@ -136,7 +134,7 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 // Start starts the services, after the node has started.
 func (s *Stack) Start() {
 	for _, service := range []interface{ Start() }{
-		s.Peers, s.Nodes, s.Gather, s.Endpoint, s.Watches, s.Fanout, s.Catalogs,
+		s.Peers, s.Nodes, s.Gather, s.Endpoint, s.Watches, s.Fanout,
 		s.Publisher, s.Values, s.Registers, s.Guests, s.Stores, s.Access,
 	} {
 		service.Start()

@@ -36,7 +36,7 @@ import (
 func protocol(t *testing.T) (text string, rows map[string][][]string) {
 	t.Helper()
 	var b []byte
-	for _, name := range []string{"protocol.md", "protocol/membership.md", "protocol/objects.md", "protocol/runs.md", "protocol/catalogs.md", "protocol/extensions.md"} {
+	for _, name := range []string{"protocol.md", "protocol/membership.md", "protocol/objects.md", "protocol/runs.md", "protocol/extensions.md"} {
 		page, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", name))
 		if err != nil {
 			t.Fatal(err)
