@@ -60,7 +60,7 @@ func (o streamOpener) try(ctx context.Context, l Lookup) openResult {
 // reveals that it no longer has the object.
 func (o streamOpener) knownServers() []env.Replica {
 	known := o.call.Known(func(r env.Replica) bool { return r.Server == o.node.Self || len(r.Routers) > 0 })
-	if slices.ContainsFunc(known, func(r env.Replica) bool { return !o.node.confirmsStreams(r) }) {
+	if slices.ContainsFunc(known, func(r env.Replica) bool { return r.Record == nil }) {
 		return nil
 	}
 	return known
@@ -252,7 +252,7 @@ func (o streamOpener) openTo(ctx context.Context, r env.Replica, host peer.ID, l
 	if err := o.node.streams.checkTurn(ctx, r.Server); err != nil {
 		return nil, err
 	}
-	if !o.unconfirmed && o.node.confirmsStreams(r) {
+	if !o.unconfirmed && r.Record != nil {
 		return o.openConfirmed(ctx, r, last)
 	}
 	// Without an existing connection, the handshake proves that the server is alive.

@@ -73,8 +73,6 @@ type Config struct {
 	Without  Without
 	// MaxPointers is the number of one server's pointers that a node stores. 0 selects the default.
 	MaxPointers int
-	// Legacy is the fraction of the nodes that have no optional features, like the first release.
-	Legacy float64
 
 	// Recovery is "periodic" or "reactive". With "reactive", nodes gossip their tables whenever they
 	// change, to show the cost of doing so (see membership.Reactive).

@@ -51,24 +51,6 @@ func TestRunsUnderChurn(t *testing.T) {
 	})
 }
 
-func TestRunsWithMixedVersions(t *testing.T) {
-	eachRunScenario(t, func(t *testing.T, c Config) {
-		churn(&c)
-		c.Legacy = 0.3
-		r := prepared(t, c)
-		out, err := r.play()
-		if err != nil {
-			t.Fatal(err)
-		}
-		wantFound(t, out)
-		for _, m := range r.people.active {
-			if c.isLegacy(m.host.ID()) && m.host.Node().Pointers().NumRuns() > 0 {
-				t.Errorf("%v lacks the feature, but was offered a run", m.host)
-			}
-		}
-	})
-}
-
 func TestRunsWithFullStores(t *testing.T) {
 	eachRunScenario(t, func(t *testing.T, c Config) {
 		churn(&c)

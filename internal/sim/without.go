@@ -29,7 +29,6 @@ var parts = map[string]func(*node.Config){
 	"confirmations": func(c *node.Config) { c.Heartbeat.Confirmations = -1 },
 	"telling":       func(c *node.Config) { c.Heartbeat.Untold = true },
 	"helpers":       func(c *node.Config) { c.Heartbeat.Helpers = -1 },
-	"caching":       func(*node.Config) {}, // no effect; accepted for compatibility with older scenarios
 	"copies":        func(c *node.Config) { c.Placement.NoCopies = true },
 	"doors":         func(c *node.Config) { c.Placement.NoRelays = true },
 	"near":          func(c *node.Config) { c.Routing.Alone = true },

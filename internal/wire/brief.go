@@ -13,30 +13,19 @@ import (
 // key. A short node record omits only the payload type. Decoding restores the full records, because
 // signatures and hashes are computed over the full form.
 
-// For returns m in the form to send to a peer with the given features. If the peer supports the
-// Brief feature, signed records may be short, without redundant fields. Otherwise they are full.
-func For(features Feature, m Message) Message {
-	brief := features&Brief != 0
+// Short returns m in the form to send: its signed records may lack redundant fields.
+func Short(m Message) Message {
 	switch m := m.(type) {
 	case *Deposit:
-		if brief {
-			return m.brief()
-		}
+		return m.brief()
 	case *Offer:
-		if brief {
-			return m.brief()
-		}
-	case *Routed:
-		if !brief {
-			return m.expanded()
-		}
+		return m.brief()
 	}
 	return m
 }
 
 // Brief returns a copy of m whose signed records are short: they omit the fields that the receiver
-// can derive. A node that forwards the message to a peer without the Brief feature restores those
-// fields (see For).
+// can derive.
 func (m *Publish) Brief() *Publish {
 	return &Publish{
 		Pointer: m.Pointer.brief(BatchKind, m.Server), Server: m.Server.brief(NodeKind, nil), Salt: m.Salt, Roots: m.Roots,
@@ -44,9 +33,9 @@ func (m *Publish) Brief() *Publish {
 	}
 }
 
-func (m *Publish) restore() (short bool) {
-	short = m.Server.restore(NodeKind, nil)
-	return m.Pointer.restore(BatchKind, m.Server) || short
+func (m *Publish) restore() {
+	m.Server.restore(NodeKind, nil)
+	m.Pointer.restore(BatchKind, m.Server)
 }
 
 // Brief returns a copy of m whose signed records omit the fields that the receiver can derive.
@@ -67,15 +56,14 @@ func (m *LocateReply) Brief() *LocateReply {
 	return short
 }
 
-func (m *LocateReply) restore() (short bool) {
+func (m *LocateReply) restore() {
 	for _, r := range m.Replicas {
-		short = r.GetServer().restore(NodeKind, nil) || short
-		short = r.GetPointer().restore(BatchKind, r.GetServer()) || short
+		r.GetServer().restore(NodeKind, nil)
+		r.GetPointer().restore(BatchKind, r.GetServer())
 	}
 	for _, r := range m.Nearest {
-		short = r.restore(NodeKind, nil) || short
+		r.restore(NodeKind, nil)
 	}
-	return short
 }
 
 // brief returns a copy of m whose signed records omit the fields that the receiver can derive. If m
@@ -97,15 +85,14 @@ func (m *Deposit) brief() *Deposit {
 	return short
 }
 
-func (m *Deposit) restore() (short bool) {
-	short = m.Server.restore(NodeKind, nil)
+func (m *Deposit) restore() {
+	m.Server.restore(NodeKind, nil)
 	for _, l := range m.Laid {
-		short = l.GetPointer().restore(BatchKind, m.Server) || short
+		l.GetPointer().restore(BatchKind, m.Server)
 	}
 	for _, p := range m.Parts {
-		short = p.GetHeader().restore(BatchKind, m.Server) || short
+		p.GetHeader().restore(BatchKind, m.Server)
 	}
-	return short
 }
 
 func (m *Offer) brief() *Offer {
@@ -124,15 +111,14 @@ func (m *Offer) brief() *Offer {
 	return short
 }
 
-func (m *Offer) restore() (short bool) {
-	short = m.Server.restore(NodeKind, nil)
+func (m *Offer) restore() {
+	m.Server.restore(NodeKind, nil)
 	for i, r := range m.Ranges {
 		if i > 0 && r.Header == nil {
 			r.Header = m.Ranges[i-1].Header
 		}
-		short = r.GetHeader().restore(BatchKind, m.Server) || short
+		r.GetHeader().restore(BatchKind, m.Server)
 	}
-	return short
 }
 
 // brief returns a copy of r without the fields that restore can derive. It returns r itself if r is
@@ -152,14 +138,13 @@ func (r *SignedRecord) brief(kind RecordKind, server *SignedRecord) *SignedRecor
 }
 
 // shortened is a message that may contain short records, which omit redundant fields. Its restore
-// method fills in those fields in place, and reports whether any record was short.
-type shortened interface{ restore() (short bool) }
+// method fills in those fields in place.
+type shortened interface{ restore() }
 
-// restore fills in the fields of r that brief omitted, and reports whether r was short. A record is
-// short if it has no payload type.
-func (r *SignedRecord) restore(kind RecordKind, server *SignedRecord) bool {
+// restore fills in the fields of r that brief omitted. A record is short if it has no payload type.
+func (r *SignedRecord) restore(kind RecordKind, server *SignedRecord) {
 	if r == nil || len(r.PayloadType) > 0 {
-		return false
+		return
 	}
 	r.PayloadType = []byte(kind)
 	if len(r.PublicKey) == 0 {
@@ -168,7 +153,6 @@ func (r *SignedRecord) restore(kind RecordKind, server *SignedRecord) bool {
 	if kind == BatchKind {
 		r.Payload = withServer(r.Payload, r.PublicKey)
 	}
-	return true
 }
 
 // serverField is the protobuf field number of BatchRecord.server.

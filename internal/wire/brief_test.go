@@ -30,53 +30,19 @@ func TestShortRecordsAreRestoredByDecode(t *testing.T) {
 		"with the server's record": {Server: server, Pulse: pulse, Laid: laid, Parts: parts},
 		"with a reference to it":   {Ref: make([]byte, 8), Pulse: pulse, Laid: laid, Parts: parts},
 	} {
-		short := wire.For(wire.Features, m)
+		short := wire.Short(m)
 		got, _ := roundTrip(t, short)
 		equal(t, got, m)
 		if saved := proto.Size(m) - proto.Size(short); saved < 100 {
 			t.Errorf("%s: only %d bytes shorter", name, saved)
 		}
-		if wire.For(0, m) != wire.Message(m) {
-			t.Errorf("%s: message was changed for a peer without Brief", name)
-		}
-	}
-}
-
-// A peer without the Brief feature must receive full records in routed bodies, whether this node
-// created the body or only forwards it.
-func TestShortRecordsAreExpandedForOlderPeers(t *testing.T) {
-	server, pointer := serverRecords("a public key of a usual size ........")
-	publish := &wire.Publish{Pointer: pointer, Server: server, Roots: 4, Pulse: pulse}
-	reply := &wire.LocateReply{Replicas: []*wire.FoundReplica{{Pointer: pointer, Server: server}}, Nearest: []*wire.SignedRecord{server}}
-	for name, m := range map[string]struct{ short, whole *wire.Routed }{
-		"publish": {
-			&wire.Routed{Call: 5, BodyKind: wire.BodyKind_BODY_PUBLISH, Body: wire.Pack(publish.Brief())},
-			&wire.Routed{Call: 5, BodyKind: wire.BodyKind_BODY_PUBLISH, Body: wire.Pack(publish)},
-		},
-		"answer": {
-			&wire.Routed{Reply: true, BodyKind: wire.BodyKind_BODY_LOCATE, Body: wire.Pack(reply.Brief())},
-			&wire.Routed{Reply: true, BodyKind: wire.BodyKind_BODY_LOCATE, Body: wire.Pack(reply)},
-		},
-		"unreadable": {
-			&wire.Routed{BodyKind: wire.BodyKind_BODY_PUBLISH, Body: []byte{0xff}},
-			&wire.Routed{BodyKind: wire.BodyKind_BODY_PUBLISH, Body: []byte{0xff}},
-		},
-		"refusal": {
-			&wire.Routed{Reply: true, BodyKind: wire.BodyKind_BODY_LOCATE},
-			&wire.Routed{Reply: true, BodyKind: wire.BodyKind_BODY_LOCATE},
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			equal(t, wire.For(0, m.short), m.whole)
-			equal(t, wire.For(wire.Features, m.short), m.short)
-		})
 	}
 }
 
 func TestShortRecordsRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := rapid.OneOf(messages[wire.KindDeposit], messages[wire.KindOffer]).Draw(t, "message")
-		got, _ := roundTrip(t, wire.For(wire.Features, m))
+		got, _ := roundTrip(t, wire.Short(m))
 		equal(t, got, m)
 		p := bodies["Publish"].Draw(t, "publish").(*wire.Publish)
 		gotPublish, err := wire.Unpack(wire.Pack(p.Brief()), new(wire.Publish))

@@ -17,26 +17,25 @@ type knownNode struct {
 	id                idspace.ID
 	coord             wire.Coord // last reported network coordinate
 	record            *wire.SignedRecord
-	stamp             wire.Stamp   // the record's generation and version, cached to avoid decoding
-	features          wire.Feature // likewise
-	ignoredUntil      mono.Time    // the node is not probed before this time
-	distanceUpdatedAt mono.Time    // when coord was reported or rttUs was measured
-	lastSeen          mono.Time    // for a sampled peer: when it was sampled or last responded
-	lastReported      mono.Time    // when the node or a peer last reported the node alive
-	group             *string      // label of the node's IP network; nil until first needed
-	listedBy          *idspace.ID  // the last peer that has listed the node while it was gone; or nil
-	inserted          uint64       // generation in which this node last inserted it; 0 if never
-	ignoredUse        wire.Use     // highest link use to which ignoredUntil applies
-	rttUs             uint32       // probed RTT in microseconds; 0 if unmeasured or coord is newer
-	retained          bool         // exempt from eviction: a neighbor, being probed, or this node
-	client            bool         // the node is a client, so it must not enter a table
-	sampled           bool         // the node is the sampled peer of its slot; exempt from eviction
-	gone              bool         // the node was found dead or has left; see markGone
-	left              bool         // it is gone because it has left gracefully
-	hubAsked          bool         // its latest probe has asked the hub
-	lateRechecks      uint8        // how many more times it is rechecked, each after ignoredUntil
-	recheck           bool         // it was found dead, perhaps without asking a hub; see needsRecheck
-	refusals          uint8        // link requests refused since the node last entered the tables
+	stamp             wire.Stamp  // the record's generation and version, cached to avoid decoding
+	ignoredUntil      mono.Time   // the node is not probed before this time
+	distanceUpdatedAt mono.Time   // when coord was reported or rttUs was measured
+	lastSeen          mono.Time   // for a sampled peer: when it was sampled or last responded
+	lastReported      mono.Time   // when the node or a peer last reported the node alive
+	group             *string     // label of the node's IP network; nil until first needed
+	listedBy          *idspace.ID // the last peer that has listed the node while it was gone; or nil
+	inserted          uint64      // generation in which this node last inserted it; 0 if never
+	ignoredUse        wire.Use    // highest link use to which ignoredUntil applies
+	rttUs             uint32      // probed RTT in microseconds; 0 if unmeasured or coord is newer
+	retained          bool        // exempt from eviction: a neighbor, being probed, or this node
+	client            bool        // the node is a client, so it must not enter a table
+	sampled           bool        // the node is the sampled peer of its slot; exempt from eviction
+	gone              bool        // the node was found dead or has left; see markGone
+	left              bool        // it is gone because it has left gracefully
+	hubAsked          bool        // its latest probe has asked the hub
+	lateRechecks      uint8       // how many more times it is rechecked, each after ignoredUntil
+	recheck           bool        // it was found dead, perhaps without asking a hub; see needsRecheck
+	refusals          uint8       // link requests refused since the node last entered the tables
 }
 
 // Key returns the node's ID, for idspace.Index.
@@ -76,13 +75,12 @@ func (b *directory) learn(record *wire.SignedRecord) (idspace.ID, error) {
 	}
 	switch {
 	case p == nil:
-		b.add(&knownNode{id: id, record: record, stamp: stamp, client: node.Client, features: wire.Feature(node.Features)})
+		b.add(&knownNode{id: id, record: record, stamp: stamp, client: node.Client})
 	case p.stamp.Before(stamp):
 		if stamp.Generation != p.stamp.Generation || p.gone {
 			p.gone, p.ignoredUntil = false, 0 // a restart or a newer record proves the node alive
 		}
 		p.record, p.stamp, p.client = record, stamp, node.Client
-		p.features = wire.Feature(node.Features)
 		b.renewals++
 	}
 	return id, nil

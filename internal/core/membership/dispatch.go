@@ -56,14 +56,6 @@ func (m *Member) Known(id idspace.ID) wire.Stamp {
 	return wire.Stamp{}
 }
 
-// Features returns the features in the cached record of node id, or none if the node is unknown.
-func (m *Member) Features(id idspace.ID) wire.Feature {
-	if p := m.known.find(id); p != nil {
-		return p.features
-	}
-	return 0
-}
-
 // Reaches returns the linked neighbor that last reached the unreachable node id, or the zero ID.
 func (m *Member) Reaches(id idspace.ID) (by idspace.ID) { return m.unreachable.relay(id) }
 

@@ -80,7 +80,7 @@ func (n multicastClients) Has(id idspace.ID) bool { return n.links.IsClient(id) 
 
 func (n multicastClients) All() (ids []idspace.ID) {
 	for _, l := range n.links.All() {
-		if l.Client && n.acceptsMulticasts(l.ID) {
+		if l.Client {
 			ids = append(ids, l.ID)
 		}
 	}
@@ -97,14 +97,11 @@ func (n multicastMembers) MaybeCutOff(now mono.Time) []idspace.ID {
 }
 
 func (n multicastMembers) Relay(id idspace.ID) idspace.ID {
-	if by := n.membership.Reaches(id); n.supportsRelaying(by) && n.supportsRelaying(id) {
-		return by
-	}
-	return idspace.ID{}
+	return n.membership.Reaches(id)
 }
 
 func (n multicastMembers) CanRelay(from, to idspace.ID) bool {
-	return from != to && n.links.Linked(from) && !n.links.IsClient(from) && n.links.Linked(to) && n.supportsRelaying(to)
+	return from != to && n.links.Linked(from) && !n.links.IsClient(from) && n.links.Linked(to)
 }
 
 // routers returns the routers of this node, which must be a client.

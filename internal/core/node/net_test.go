@@ -44,9 +44,8 @@ type net struct {
 
 	blocked func(a, b *host) bool // reports the pairs that cannot connect; may be nil
 
-	private  bool                    // new hosts are clients and cannot be dialed
-	features wire.Feature            // of new hosts
-	sent     [wire.KindSlice + 1]int // bytes
+	private bool                    // new hosts are clients and cannot be dialed
+	sent    [wire.KindSlice + 1]int // bytes
 
 	forwards  []env.Forwarded
 	removedAt mono.Time // when a host last removed a pointer
@@ -102,7 +101,7 @@ func newNet(t testing.TB, seed uint64) *net {
 	sizetest.SuggestTrace(t)
 	return &net{
 		t: t, rng: rand.New(rand.NewPCG(sizetest.Shift(t, seed), 1)), now: start,
-		byID: make(map[idspace.ID]*host), config: func(*node.Config) {}, features: wire.Features,
+		byID: make(map[idspace.ID]*host), config: func(*node.Config) {},
 	}
 }
 
@@ -154,7 +153,7 @@ func (n *net) add() *host {
 	peer := fmt.Appendf(nil, "peer-%d-%d", n.rng.Uint32(), len(n.hosts))
 	chain := chains[len(n.hosts)%len(chains)]
 	anchor := chain.Anchor()
-	payload, err := proto.Marshal(&wire.NodeRecord{Network: "test", Peer: peer, Generation: 1, Lease: anchor[:], Client: n.private, Features: uint64(n.features)})
+	payload, err := proto.Marshal(&wire.NodeRecord{Network: "test", Peer: peer, Generation: 1, Lease: anchor[:], Client: n.private, Features: uint64(wire.Features)})
 	if err != nil {
 		n.t.Fatal(err)
 	}

@@ -92,7 +92,6 @@ func TestRemovalKeepsTombstonesWhileNeeded(t *testing.T) {
 	}{
 		"open server":    {func(n *net, s *host, _ []idspace.ID) { distrust(n); s.reboot(s.node.Runs()) }, true},
 		"open holder":    {func(n *net, _ *host, _ []idspace.ID) { distrust(n); n.overlay(1) }, true},
-		"older holder":   {func(n *net, _ *host, _ []idspace.ID) { n.features = 0; n.overlay(1) }, true},
 		"lost ends":      {func(n *net, _ *host, _ []idspace.ID) { n.moveKeysWithout(wire.KindOffer) }, false},
 		"lost receipts":  {func(n *net, _ *host, _ []idspace.ID) { n.moveKeysWithout(wire.KindReceipt) }, false},
 		"holder crash":   {func(n *net, _ *host, _ []idspace.ID) { n.hosts[1].crash() }, false},

@@ -95,7 +95,7 @@ func TestFullOverlayGoesQuiet(t *testing.T) {
 	}
 }
 
-// Calls overlap, time out, and meet full stores and older releases.
+// Calls overlap, time out, and meet full stores.
 func TestOverlappingCallsAgreeWithLookups(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(3, 6, 24)), overlapCalls)
@@ -118,7 +118,6 @@ func overlapCalls(t *testing.T, seed uint64) {
 	}
 	n := newRunNet(t, seed, 4+int(seed%10), limits)
 	if seed%3 == 1 {
-		n.features = 0
 		n.overlay(3)
 	}
 	s, all := n.hosts[0], n.objects(60, -1)
@@ -175,44 +174,6 @@ func overlapCalls(t *testing.T, seed uint64) {
 	}
 }
 
-// The pointers that a run has become for older nodes take over the paths of earlier records, and so
-// outlast the upgrade of those nodes.
-func TestWithdrawalAfterUpgradeLeavesNoPointer(t *testing.T) {
-	t.Parallel()
-	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(4, 4, 100)), func(t *testing.T, seed uint64) {
-		n := newRunNet(t, seed, 6, pointers.Limits{})
-		n.features = 0
-		n.overlay(2)
-		s, guids := n.hosts[0], n.objects(40, -1)
-		part, _ := batch.Build(idspace.Hex, guids, 4)
-		withdraw := func(c env.Call) env.Local { return &env.UnpublishBatchRequest{Call: c, App: "test", Part: part} }
-		s.do(time.Minute, func(c env.Call) env.Local { return &env.PublishBatchRequest{Call: c, App: "test", Part: part} })
-		if seed&1 != 0 {
-			s.do(time.Minute, withdraw)
-		}
-		s.publishRun(guids)
-		n.run(time.Minute)
-		n.features = wire.Features
-		for _, h := range n.hosts[6:] {
-			h.reboot(nil)
-		}
-		if seed&2 != 0 { // A failed merge gives the run a new sequence.
-			n.run(time.Minute)
-			s.do(time.Minute, func(c env.Call) env.Local {
-				return &env.PublishRunRequest{Call: c, List: n.list("test", guids[:20], 4), Existing: true, Deadline: s.deadline(time.Millisecond)}
-			})
-		}
-		n.run(5 * time.Minute)
-		s.do(time.Minute, withdraw)
-		n.run(time.Second)
-		for _, h := range n.hosts {
-			if slices.ContainsFunc(guids, h.holds) {
-				t.Errorf("%s holds a withdrawn object", h.id.Short())
-			}
-		}
-	})
-}
-
 // Pulls wait for minutes behind earlier ones.
 func TestRunsArriveOverSlowLink(t *testing.T) {
 	t.Parallel()
@@ -260,7 +221,7 @@ func TestMergeTimesOutOnlyWithoutProgress(t *testing.T) {
 	}
 }
 
-// Without older nodes, a failed run leaves no pointer that would need another tombstone.
+// A failed run leaves no pointer that would need another tombstone.
 func TestFailedRunRepeatsNoTombstones(t *testing.T) {
 	t.Parallel()
 	n := newRunNet(t, 1, 6, pointers.Limits{})

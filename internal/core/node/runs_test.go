@@ -69,7 +69,7 @@ func (h *host) publishRuns(each int) (all []idspace.ID) {
 	return all
 }
 
-// reboot starts a host again, with the given runs and the network's current features.
+// reboot starts a host again, with the given runs.
 func (h *host) reboot(runs []catalog.Contents) {
 	h.net.t.Helper()
 	chain := lease.New([4]uint64{h.rng.Uint64()})
@@ -79,7 +79,7 @@ func (h *host) reboot(runs []catalog.Contents) {
 	h.net.run(time.Second)
 	h.sign(func(r *wire.NodeRecord) {
 		r.Generation++
-		r.Lease, r.Features, cfg.Generation = anchor[:], uint64(h.net.features), r.Generation
+		r.Lease, cfg.Generation = anchor[:], r.Generation
 	})
 	cfg.Record = h.record
 	h.net.config(&cfg)
@@ -270,19 +270,14 @@ func TestFullNodesForwardAndNeverVoteAbsent(t *testing.T) {
 // runHistory applies random steps to an overlay. Its model is the set of the first host's objects.
 type runHistory struct {
 	*net
-	mixed        bool
 	served, gone []idspace.ID
 	last         []idspace.ID // the objects of the last run
 }
 
 func (m *runHistory) step() {
 	server, other := m.hosts[0], m.hosts[1+m.rng.IntN(len(m.hosts)-1)]
-	m.features = wire.Features
-	if m.mixed && m.rng.IntN(2) == 0 {
-		m.features = 0
-	}
 	step := m.rng.IntN(10)
-	m.t.Logf("%v: step %d, other %s, features %d", m.now, step, other.id.Short(), m.features)
+	m.t.Logf("%v: step %d, other %s", m.now, step, other.id.Short())
 	switch step {
 	case 0, 1:
 		fresh := m.objects(2+m.rng.IntN(150), m.rng.IntN(32)-16)
@@ -301,7 +296,6 @@ func (m *runHistory) step() {
 	case 7:
 		other.reboot(nil)
 	case 8:
-		m.features = wire.Features
 		server.reboot(server.node.Runs())
 		m.run(10 * time.Second)
 	case 9:
@@ -333,11 +327,7 @@ func (m *runHistory) withdraw(count int) {
 func TestRunsMatchModel(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(2, 2, 8)), func(t *testing.T, seed uint64) {
-		m := &runHistory{net: newRunNet(t, seed, 2+int(seed*7%23), pointers.Limits{}), mixed: seed%2 == 1}
-		if m.mixed {
-			m.features = 0
-			m.overlay(3)
-		}
+		m := &runHistory{net: newRunNet(t, seed, 2+int(seed*7%23), pointers.Limits{})}
 		m.publish(m.objects(200, -1))
 		for range 3 {
 			m.loss = 0.02 * float64(seed/2%2)

@@ -196,10 +196,7 @@ func TestMutatedMessagesAreHarmless(t *testing.T) {
 		n := newNet(t, seed)
 		n.config = func(c *node.Config) { c.Roots = 4 - 2*(len(n.hosts)%2) } // servers may use different numbers of roots
 		n.storm = newStorm(seed)
-		n.features = 0 // three nodes of an older release
-		n.overlay(3)
-		n.features = wire.Features
-		n.overlay(9)
+		n.overlay(12)
 		passed := 0
 		for i := range 4000 {
 			h := n.hosts[n.storm.IntN(len(n.hosts))]

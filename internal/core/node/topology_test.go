@@ -87,35 +87,25 @@ func TestMulticastOnNonTransitiveTopologies(t *testing.T) {
 	seeds := append(sizetest.Search(t, 1, sizetest.Of(8, 16, 100)), regressions...)
 	sizetest.EachSeed(t, seeds, func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
-		size, mixed := 3+n.rng.IntN(15), seed%8 >= 6
+		size := 3 + n.rng.IntN(15)
 		topology := n.randomTopology(size)
 		if seed%2 == 0 {
 			n.blocked = topology
 		}
 		for range size {
-			n.features = wire.Features
-			if mixed && n.rng.IntN(3) == 0 {
-				n.features &^= wire.RelayedMulticasts
-			}
 			n.overlay(1)
 		}
 		n.run(500 * time.Millisecond) // A join does not wait for the members that get its news by relay.
 
-		if mixed { // An older host does not relay the news of a join, so the latest members may be unknown.
-			if o, targets := n.sendRandomMulticast(); o.Spread.Reached > targets {
-				t.Fatalf("want at most %d nodes", targets)
-			}
-		} else {
-			n.checkRandomMulticast(true)
-		}
+		n.checkRandomMulticast(true)
 		n.run(30 * time.Second)
 		n.blocked = topology
 		for began := n.now; n.now.Sub(began) < 4*time.Minute; n.run(4 * time.Second) {
-			n.checkRandomMulticast(mixed || n.now.Sub(began) < time.Minute)
+			n.checkRandomMulticast(n.now.Sub(began) < time.Minute)
 		}
 		n.hosts[1+n.rng.IntN(size-1)].crash()
 		for began := n.now; n.now.Sub(began) < 4*time.Minute; n.run(8 * time.Second) {
-			n.checkRandomMulticast(mixed || n.now.Sub(began) < 3*time.Minute)
+			n.checkRandomMulticast(n.now.Sub(began) < 3*time.Minute)
 		}
 	})
 }
@@ -125,7 +115,6 @@ func TestMulticastFindsTheHubOfALargerOverlay(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 1, 60)), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
-		n.features = wire.Features
 		n.overlay(18 + n.rng.IntN(18))
 		n.run(30 * time.Second)
 		n.blocked = n.randomTopology(len(n.hosts))
@@ -142,7 +131,6 @@ func TestMulticastInLargeOffices(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 1, 12)), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
-		n.features = wire.Features
 		size, offices := 44+int(seed%4)*n.rng.IntN(8), 2+n.rng.IntN(2)
 		if seed%6 == 0 {
 			size = 110 + n.rng.IntN(20)
@@ -171,7 +159,6 @@ func TestLossBehindAHubIsADoubt(t *testing.T) {
 	t.Parallel()
 	for _, lost := range [][]int{{2}, {0}, {2, 3, 4}} {
 		n := newNet(t, 1)
-		n.features = wire.Features
 		office := func(h *host) int { return (slices.Index(n.hosts, h) + 1) / 2 }
 		n.blocked = func(a, b *host) bool { return office(a)*office(b) == 2 }
 		n.overlay(5)
@@ -194,7 +181,6 @@ func TestLossBehindAHubIsADoubt(t *testing.T) {
 func TestCutOffNeighborsAreNoVisitors(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 1)
-	n.features = wire.Features
 	n.overlay(5)
 	n.run(10 * time.Minute)
 	office := func(h *host) int { return (slices.Index(n.hosts, h) + 1) / 2 }
@@ -214,7 +200,6 @@ func TestCutOffNeighborsAreNoVisitors(t *testing.T) {
 func TestLeavesBehindAHubAreNoDoubt(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 1)
-	n.features = wire.Features
 	n.blocked = func(a, b *host) bool { return a != b && a != n.hosts[0] && b != n.hosts[0] }
 	n.overlay(5)
 	n.run(3 * time.Minute)

@@ -50,7 +50,6 @@ type owedAck struct {
 	missing     []byte    // fingerprints of pointers not known to have reached their roots
 	refused     []byte    // fingerprints of pointers that a node on the path refused
 	deadline    mono.Time // when the requester stops waiting
-	done        func()    // if set, it is called in place of sending the acknowledgement
 }
 
 // ackKey identifies an acknowledgement by its requester and request ID.
@@ -106,9 +105,7 @@ func (ak *acks) release(e env.Env, ack *owedAck) {
 		return
 	}
 	delete(ak.owed, ack.ackKey)
-	if ack.done != nil {
-		ack.done()
-	} else if ack.to != ak.self {
+	if ack.to != ak.self {
 		e.Send(ack.to, &wire.Placed{Ask: ack.id, Missing: ack.missing, Refused: ack.refused})
 	}
 }

@@ -25,7 +25,6 @@ import (
 //	new [per-server=N] [per-object=N] [per-node=N] [window=N] [many=N]
 //	know NODE=RTT …          add neighbors to the tables
 //	forget NODE …            remove neighbors from the tables
-//	legacy                   give all neighbors no optional features
 //	lifetime DURATION        set the estimated lifetime of neighbors
 //	route OBJECT#SALT …      print the next hop and the successors
 //	store                    print the stored pointers
@@ -72,7 +71,6 @@ type harness struct {
 	t       testing.TB
 	placer  *placement.Placer
 	lastSeq map[idspace.ID]uint64 // ID of the last confirmation request to each neighbor
-	peers   uniformPeers
 }
 
 var _ env.Env = (*harness)(nil)
@@ -102,12 +100,12 @@ func newHarnessFromArgs(t *testing.T, d *datadriven.TestData) *harness {
 }
 
 func newHarness(t testing.TB, limits pointers.Limits, cfg placement.Config, adjust ...func(*placement.Deps)) *harness {
-	s := &harness{Env: envtest.New("me"), t: t, peers: uniformPeers(wire.Features), lastSeq: make(map[idspace.ID]uint64)}
+	s := &harness{Env: envtest.New("me"), t: t, lastSeq: make(map[idspace.ID]uint64)}
 	s.nodeTables = newNodeTables(idspace.Hex, s.Self, limits)
 	cfg.Space, cfg.Self, cfg.Network = idspace.Hex, s.Self, envtest.Network
 	cfg.Record, cfg.Lease = nodeRecord("me", 1, 1), chainOf("me", 1)
 	deps := s.deps()
-	deps.Peers = &s.peers
+	deps.Peers = unknownPeers{}
 	for _, f := range adjust {
 		f(&deps)
 	}
@@ -136,8 +134,6 @@ func (s *harness) do(d *datadriven.TestData) {
 	case "self":
 		version, _ := strconv.ParseUint(d.CmdArgs[0].Key, 10, 64)
 		s.placer.OnSelf(s, &env.SelfChanged{Record: nodeRecord("me", 1, version)})
-	case "legacy":
-		s.peers = 0
 	case "activated":
 		s.placer.OnActivated(s)
 	case "audited":

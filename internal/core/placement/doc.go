@@ -49,7 +49,6 @@
 //	runStates       run_state.go        holds runs: large batches that are placed by key range
 //	offers          run_offer.go        offers ranges, and supplies their objects
 //	pulls           run_pull.go         fetches and releases the objects of offered ranges
-//	expander        compat_expand.go    turns ranges into pointers for releases before 0.4.0
 //	runs            run.go              reconciles offers and pulls with a run's sources
 //	handOvers       hand_over.go        transfers pointers when a node joins or this one leaves
 //

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -28,7 +27,7 @@ const (
 
 // allowEarlyJoin schedules the first notice of a hand-over that has just begun.
 func (ho *handOvers) allowEarlyJoin(e env.Env, h *handOver) {
-	if h.to.IsZero() || !understands(ho.peers, h.to, wire.EarlyJoins) {
+	if h.to.IsZero() {
 		return
 	}
 	h.early, h.noticeAt = true, e.Now().Add(noticeDelay)
@@ -71,7 +70,7 @@ func (ho *handOvers) onNoticeConfirmed(e env.Env, from idspace.ID, seq uint64) {
 // onNotice records what a neighbor says is still on its way to this node. Only a joining node
 // accepts the announcement of a new transfer.
 func (ho *handOvers) onNotice(e env.Env, from idspace.ID, m *wire.Refresh) {
-	t, joining := pointers.Transfer{From: wire.ServerRefTo(from)}, !ho.tables.Phase.Joined()
+	t, joining := wire.ServerRefTo(from), !ho.tables.Phase.Joined()
 	switch {
 	case m.HandedOver:
 		ho.store.Awaited.Received(t, e.Now())

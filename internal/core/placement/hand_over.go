@@ -18,7 +18,6 @@ import (
 type handOvers struct {
 	store        *pointers.Store
 	tables       *surrogate.Tables
-	peers        Peers
 	timers       *timers
 	holders      *holders
 	outbox       *outbox

@@ -22,7 +22,6 @@ type holders struct {
 	perHolder int // Config.Window
 	store     *pointers.Store
 	links     *links.Table
-	peers     Peers
 	timers    *timers
 	leases    *leases
 	isDialed  func(peer idspace.ID) bool // whether peer is a direct replica
@@ -224,9 +223,6 @@ func (hs *holders) needsRefresh(e env.Env, b *pointers.Branch) bool {
 func (hs *holders) appendDigest(e env.Env, packed []byte, b *pointers.Branch) []byte {
 	index, token, _ := b.Server.Lease.Newest()
 	b.SentToken, b.Changed = index+1, false
-	if b.Copy.OfRuns() && !understandsRuns(hs.peers, b.Peer) {
-		return packed // The peer has been downgraded.
-	}
 	count, sum := b.Digest()
 	return wire.AppendBranch(packed, wire.Branch{
 		Server: wire.ServerRefTo(b.Server.ID), Copy: b.Copy, Count: count, Sum: sum, Index: index, Token: token,

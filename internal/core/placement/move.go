@@ -43,7 +43,6 @@ type mover struct {
 	tables  *surrogate.Tables
 	links   *links.Table
 	router  Router
-	peers   Peers
 	timers  *timers
 	planner *planner
 	holders *holders
@@ -179,9 +178,6 @@ func (mv *mover) startSweep(e env.Env) {
 }
 
 func (mv *mover) beginSweep(e env.Env) {
-	if mv.plans.expands() {
-		mv.timers.arm(e, timerPlans, e.Now()) // Expanded pointers move now, so their runs must agree.
-	}
 	before := mv.sweep.state
 	mv.sweep = sweep{cursor: mv.store.NewCursor(), state: mv.state(), began: e.Now()}
 	before.near = mv.sweep.state.near
@@ -413,10 +409,6 @@ func (mv *mover) replan(e env.Env) {
 			p := mv.planner.newRangePlan(kind)
 			changed = changed || p.root != old.root || p.blocked != old.blocked || !slices.Equal(p.routes, old.routes)
 			plans.of[kind] = p
-			if slices.ContainsFunc(old.routes, func(r route) bool { return r.old == understandsRuns(mv.peers, r.Peer) }) {
-				mv.sweep.state = unknownState // A neighbor runs another release, so expanded pointers move.
-				mv.startSweep(e)
-			}
 		}
 	}
 	if changed {

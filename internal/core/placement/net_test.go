@@ -81,14 +81,13 @@ func newNodeTables(space idspace.Space, self idspace.ID, limits pointers.Limits)
 }
 
 func (r nodeTables) deps() placement.Deps {
-	return placement.Deps{Router: router(r.tables, r.links), Tables: r.tables, Links: r.links, Store: r.store, Peers: uniformPeers(wire.Features)}
+	return placement.Deps{Router: router(r.tables, r.links), Tables: r.tables, Links: r.links, Store: r.store, Peers: unknownPeers{}}
 }
 
-// uniformPeers describes peers that all have the same features.
-type uniformPeers wire.Feature
+// unknownPeers has no record of any peer.
+type unknownPeers struct{}
 
-func (uniformPeers) Known(idspace.ID) wire.Stamp        { return wire.Stamp{} }
-func (p uniformPeers) Features(idspace.ID) wire.Feature { return wire.Feature(p) }
+func (unknownPeers) Known(idspace.ID) wire.Stamp { return wire.Stamp{} }
 
 // addNeighbor inserts a node into the link table, neighbor map and leaf set, or updates its RTT.
 func (r nodeTables) addNeighbor(id idspace.ID, rtt time.Duration) {

@@ -60,11 +60,11 @@ func (pl *Placer) ServeRun(e env.Env, seg *pointers.Segment, signed *wire.Signed
 }
 
 // Forget deletes this node's own pointers to objects that have moved into a run. The holders drop
-// theirs after the next digest. Tombstones stay, and so do pointers that the run has replaced.
+// theirs after the next digest. Tombstones stay.
 func (pl *Placer) Forget(e env.Env, keys []pointers.Key) {
 	for _, key := range keys {
 		p := pl.store.Find(key, pl.self)
-		if p == nil || p.State == pointers.Withdrawn || p.Header().Expanded {
+		if p == nil || p.State == pointers.Withdrawn {
 			continue
 		}
 		for _, l := range p.PlacementList() {

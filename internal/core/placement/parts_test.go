@@ -361,25 +361,6 @@ func TestPullsVerifyWholeRunInChunks(t *testing.T) {
 	}
 }
 
-func TestExpanderWaitsForCapacity(t *testing.T) {
-	f := newFixture(t)
-	rs, st := f.storeRun()
-	list, err := batch.BuildWhole(idspace.Hex, []idspace.ID{f.ID("x"), f.ID("y")})
-	f.want("error", err, nil)
-	f.store.RunTable.AddSlice(st.Run, pointers.Slice{List: list, Keys: keyrange.All}, st.Server.ID)
-	st.salts[0].expansion = &expansion{extent: extent{current: keyrange.All}, stale: true}
-	deposited := 0
-	ex := &expander{
-		store: f.store, states: rs, inFlight: maxExpanding, releaseAck: new(acks).release,
-		deposit: func(_ env.Env, _ pointers.Deposit, items []int32, _ *owedAck, _ *bundle) { deposited += len(items) },
-	}
-	ex.expand(f, st, 0)
-	f.want("pointers at the limit", deposited, 0)
-	ex.inFlight--
-	ex.expand(f, st, 0)
-	f.want("pointers", deposited, 2)
-}
-
 func TestRunsDropUnlistedSourceAfterDelay(t *testing.T) {
 	f := newFixture(t)
 	_, st := f.storeRun()

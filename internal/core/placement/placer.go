@@ -24,12 +24,6 @@ type Router interface {
 // Peers describes other nodes, by their records.
 type Peers interface {
 	Known(id idspace.ID) wire.Stamp
-	Features(id idspace.ID) wire.Feature
-}
-
-// understands reports whether a node has the features f. peers may be nil.
-func understands(peers Peers, id idspace.ID, f wire.Feature) bool {
-	return peers != nil && peers.Features(id)&f == f
 }
 
 // Deps holds the lower-layer components that a Placer uses.
@@ -45,8 +39,7 @@ type Deps struct {
 	// Network returns a label for the IP network of a node, or "" if the network is unknown. A nil
 	// function means that all networks are unknown.
 	Network func(idspace.ID) string
-	// Peers may be nil, in which case no node has optional features.
-	Peers Peers
+	Peers   Peers
 	// Tiers returns the neighbors in each RTT tier of Router.Near. It is needed only for own runs.
 	Tiers func() [][]idspace.ID
 }
@@ -88,7 +81,7 @@ func New(cfg Config, deps Deps) *Placer {
 	pl.buildPointerParts(cfg, deps)
 	pl.buildRunParts(cfg, deps)
 	pl.handOvers = &handOvers{
-		store: deps.Store, tables: deps.Tables, peers: deps.Peers,
+		store: deps.Store, tables: deps.Tables,
 		timers: pl.timers, holders: pl.holders, outbox: pl.outbox, mover: pl.mover,
 		repeatOffers: pl.offers.repeatAll, runsAreBusy: pl.runs.busy,
 	}
@@ -110,11 +103,11 @@ func (pl *Placer) buildPointerParts(cfg Config, deps Deps) {
 	}
 	planner := &planner{
 		self: cfg.Self, space: cfg.Space, noCopies: cfg.NoCopies, tables: deps.Tables, router: deps.Router,
-		peers: deps.Peers, ipNetwork: deps.Network, tiers: deps.Tiers,
+		ipNetwork: deps.Network, tiers: deps.Tiers,
 		direct: pl.direct,
 	}
 	pl.holders = &holders{
-		perHolder: cfg.Window, store: deps.Store, links: deps.Links, peers: deps.Peers,
+		perHolder: cfg.Window, store: deps.Store, links: deps.Links,
 		timers: pl.timers, leases: pl.leases,
 		isDialed: pl.direct.isDialed,
 		window:   window.New(initialWindow, maxWindow),
@@ -133,7 +126,6 @@ func (pl *Placer) buildPointerParts(cfg Config, deps Deps) {
 	pl.outbox.acks = pl.acks
 	pl.mover = &mover{
 		self: cfg.Self, store: deps.Store, tables: deps.Tables, links: deps.Links, router: deps.Router,
-		peers:  deps.Peers,
 		timers: pl.timers, planner: planner, holders: pl.holders, outbox: pl.outbox, acks: pl.acks,
 	}
 	pl.servers = &servers{
@@ -168,17 +160,11 @@ func (pl *Placer) buildRunParts(cfg Config, deps Deps) {
 		states: pl.states, receipts: receipts, offers: pl.offers,
 		responds: pl.holders.responds, planOf: pl.mover.rangePlanOf,
 	}
-	expander := &expander{
-		self: cfg.Self, store: deps.Store,
-		timers: pl.timers, holders: pl.holders, states: pl.states,
-		drop: pl.mover.drop, sendHeader: pl.outbox.sendHeader, deposit: pl.deposits.acceptSlice,
-		releaseAck: pl.acks.release,
-	}
 	pl.runs = &runs{
-		self: cfg.Self, space: cfg.Space, runTable: runTable, tables: deps.Tables, peers: deps.Peers,
+		self: cfg.Self, space: cfg.Space, runTable: runTable, tables: deps.Tables,
 		isolated: deps.Isolated, trusting: cfg.Trusting,
 		timers: pl.timers, mover: pl.mover, servers: pl.servers, full: pl.full, states: pl.states,
-		receipts: receipts, offers: pl.offers, pulls: pl.pulls, expander: expander,
+		receipts: receipts, offers: pl.offers, pulls: pl.pulls,
 		responds: pl.holders.responds, armToken: pl.leases.armToken,
 	}
 }

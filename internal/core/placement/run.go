@@ -20,7 +20,6 @@ type runs struct {
 	space    idspace.Space
 	runTable *pointers.RunTable
 	tables   *surrogate.Tables
-	peers    Peers
 	isolated func() bool // may be nil
 	trusting bool
 	timers   *timers
@@ -31,7 +30,6 @@ type runs struct {
 	receipts *receipts
 	offers   *offers
 	pulls    *pulls
-	expander *expander
 	responds func(peer idspace.ID) bool
 	armToken func(env.Env)
 
@@ -78,7 +76,6 @@ func (rn *runs) reconcile(e env.Env, st *runState) {
 			rn.offers.supply(st, o)
 			rn.offers.poll(e, st, o)
 		}
-		rn.expander.expand(e, st, salt)
 		p := rn.progress(e, st, salt)
 		st.Progress[salt], st.salts[salt].moving = p, p.Missing.Minus(p.Refused)
 	}
@@ -116,6 +113,5 @@ func (rn *runs) expireSources(e env.Env, st *runState) {
 func (rn *runs) busy(to idspace.ID) bool {
 	r, at := rn.runTable.Next()
 	woken := r != nil && at < 0
-	expanding := rn.expander.inFlight > 0 && !understandsRuns(rn.peers, to)
-	return woken || expanding || rn.offers.busy(to)
+	return woken || rn.offers.busy(to)
 }

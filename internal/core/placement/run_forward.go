@@ -110,9 +110,6 @@ func (st *runState) delayEnds(e env.Env) (ends bool) {
 			check(o.lingerUntil)
 			check(o.releaseAt())
 		}
-		if s.expansion != nil {
-			check(s.expansion.lingerUntil)
-		}
 	}
 	return ends
 }
@@ -130,13 +127,13 @@ func (rn *runs) forward(e env.Env, st *runState, salt int) {
 		routes = rn.routesOf(e, st, salt)
 	}
 	for _, r := range routes.routes {
-		if !r.old && s.offerTo(r.Destination) == nil {
+		if s.offerTo(r.Destination) == nil {
 			s.offers = append(s.offers, rn.offers.add(e, st, salt, r.Destination))
 		}
 	}
 	s.offers = slices.DeleteFunc(s.offers, func(o *offer) bool {
 		planned := keyrange.None
-		if r := routes.route(o.to); r != nil && !r.old {
+		if r := routes.route(o.to); r != nil {
 			planned = r.keys
 		} else if !moves {
 			planned = o.planned.Intersect(s.keys)
@@ -147,7 +144,6 @@ func (rn *runs) forward(e env.Env, st *runState, salt int) {
 		rn.offers.revise(st, o)
 		return o.Keys == keyrange.None
 	})
-	s.planExpansion(e.Now(), routes, moves)
 }
 
 // repairDelay is how long a copy that results from a change of the tables is not supplied, unless a
@@ -198,7 +194,7 @@ func (rn *runs) routesOf(e env.Env, st *runState, salt int) (result rangePlan) {
 			continue
 		}
 		switch {
-		case r.old || s.offerTo(r.Destination) != nil || s.density*r.keys.Fraction() >= surelyOccupied:
+		case s.offerTo(r.Destination) != nil || s.density*r.keys.Fraction() >= surelyOccupied:
 		case st.Held(salt).Covers(r.keys):
 			if list := rn.states.listOf(st.Run, salt); list == nil || list.Select(r.keys).Inside == 0 {
 				continue
@@ -224,10 +220,10 @@ func (rn *runs) progress(e env.Env, st *runState, salt int) pointers.Progress {
 	s := &st.salts[salt]
 	p := pointers.Progress{Missing: s.stuck.Union(s.root.Minus(st.Held(salt)))}
 	withdrawn := s.header != nil && s.header.Withdraws()
-	p.NeedsTombstones = rn.disputeLasts(e, st, s) || withdrawn || s.outdated || s.expansion != nil || rn.needsTombstones(e, st)
+	p.NeedsTombstones = rn.disputeLasts(e, st, s) || withdrawn || s.outdated || rn.needsTombstones(e, st)
 	p.Settling = s.disputed && !p.NeedsTombstones
 	s.settling = keyrange.None
-	if p.Settling || (s.expansion != nil && s.expansion.progress.Settling) {
+	if p.Settling {
 		s.settling = keyrange.All
 	}
 	if s.root != keyrange.None && rn.isolated != nil && rn.isolated() {
@@ -236,7 +232,7 @@ func (rn *runs) progress(e env.Env, st *runState, salt int) pointers.Progress {
 	}
 	for _, in := range st.inbound {
 		if in.Salt == salt && in.Branch.Copy.OnPath() {
-			addProgress(&p, rn.localProgress(in), s.root.Union(s.expansion.pathKeys()))
+			addProgress(&p, rn.localProgress(in), s.root)
 		}
 	}
 	for _, o := range s.offers {
@@ -254,9 +250,6 @@ func (rn *runs) progress(e env.Env, st *runState, salt int) pointers.Progress {
 	}
 	for _, o := range s.ended {
 		addProgress(&p, pointers.Progress{Vacating: o.progress.Vacating}, keyrange.None)
-	}
-	if x := s.expansion; x != nil {
-		addProgress(&p, x.progress, x.pathKeys())
 	}
 	if withdrawn {
 		return pointers.Progress{Settling: p.Settling, NeedsTombstones: true}

@@ -20,7 +20,6 @@ type rangePlan struct {
 type route struct {
 	pointers.Destination
 	keys keyrange.Range
-	old  bool // the neighbor lacks wire.Runs, and gets pointers
 }
 
 // The cases in which a key has different plans.
@@ -57,7 +56,6 @@ func (pn *planner) newRangePlan(kind int) *rangePlan {
 	}
 	for i := range p.routes {
 		r := &p.routes[i]
-		r.old = !understandsRuns(pn.peers, r.Peer)
 		if r.Copy == wire.Copy_COPY_RUN_SPARE {
 			r.keys = r.keys.Minus(p.keysOf(pointers.Destination{Peer: r.Peer, Copy: wire.Copy_COPY_RUN_PATH}))
 		}

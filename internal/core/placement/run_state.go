@@ -48,9 +48,8 @@ type saltState struct {
 	moving     keyrange.Range // the keys of input that are on their way to their roots
 	settling   keyrange.Range // the keys among which a removal is not confirmed yet
 	offers     []*offer
-	ended      []*offer   // see awaitEnd
-	disputeEnd mono.Time  // see disputeLasts
-	expansion  *expansion // or nil
+	ended      []*offer  // see awaitEnd
+	disputeEnd mono.Time // see disputeLasts
 }
 
 // due reports whether a deadline has passed. If not, it has the run woken then.

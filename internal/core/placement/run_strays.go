@@ -18,9 +18,6 @@ import (
 // It must precede each change of the offers.
 func (rn *runs) noteStrays(e env.Env, st *runState) {
 	for _, s := range st.salts {
-		if s.expansion != nil {
-			st.ExpectStrays(e.Now())
-		}
 		for _, o := range s.offers {
 			rn.offers.noteRestart(e, o)
 		}

@@ -201,9 +201,6 @@ func (ss *servers) acceptToken(e env.Env, sv *pointers.Server, p *wire.Pulse, ma
 	}
 	ss.markAlive(e, sv, issued)
 	until = issued.Add(lease.PointerLife(p.Seldom))
-	if expanded := sv.Branch(ss.self, wire.Copy_COPY_PATH, false); expanded != nil {
-		ss.store.Branches.ExtendDeadline(expanded, until)
-	}
 	return until, true
 }
 

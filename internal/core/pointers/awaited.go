@@ -11,14 +11,10 @@ import (
 // A node joins without waiting for the pointers that it becomes responsible for, because there may
 // be millions. Until they have arrived, it must not claim that an object is absent.
 
-// A Transfer identifies pointers that are on their way to this node: a neighbor's hand-over.
-type Transfer struct {
-	From wire.ServerRef
-}
-
-// Transfers is the part of a Store that tracks the unfinished transfers.
+// Transfers is the part of a Store that tracks the neighbors' unfinished hand-overs to this node,
+// by sender.
 type Transfers struct {
-	until map[Transfer]mono.Time // when each is considered abandoned
+	until map[wire.ServerRef]mono.Time // when each is considered abandoned
 
 	// These fields limit how long peers can keep this node from reporting objects absent.
 	periodEnd mono.Time
@@ -35,24 +31,24 @@ const (
 	maxAwaited  = 256
 )
 
-// Await records that t has begun or has made progress.
-func (a *Transfers) Await(t Transfer, now mono.Time) {
+// Await records that a transfer has begun or has made progress.
+func (a *Transfers) Await(from wire.ServerRef, now mono.Time) {
 	a.advance(now)
 	if a.until == nil {
-		a.until = make(map[Transfer]mono.Time)
+		a.until = make(map[wire.ServerRef]mono.Time)
 	}
-	if a.spent < awaitBudget && (len(a.until) < maxAwaited || a.until[t] != 0) {
-		a.until[t] = now.Add(transferTimeout)
+	if a.spent < awaitBudget && (len(a.until) < maxAwaited || a.until[from] != 0) {
+		a.until[from] = now.Add(transferTimeout)
 	}
 }
 
-// Awaits reports whether t is unfinished.
-func (a *Transfers) Awaits(t Transfer, now mono.Time) bool { return a.until[t] > now }
+// Awaits reports whether a transfer is unfinished.
+func (a *Transfers) Awaits(from wire.ServerRef, now mono.Time) bool { return a.until[from] > now }
 
-// Received records that t has finished.
-func (a *Transfers) Received(t Transfer, now mono.Time) {
+// Received records that a transfer has finished.
+func (a *Transfers) Received(from wire.ServerRef, now mono.Time) {
 	a.advance(now)
-	delete(a.until, t)
+	delete(a.until, from)
 }
 
 // Incomplete reports whether any transfer is unfinished.
@@ -72,5 +68,5 @@ func (a *Transfers) advance(now mono.Time) {
 	if now >= a.periodEnd {
 		a.periodEnd, a.spent = now.Add(awaitPeriod), 0
 	}
-	maps.DeleteFunc(a.until, func(_ Transfer, until mono.Time) bool { return until <= now })
+	maps.DeleteFunc(a.until, func(_ wire.ServerRef, until mono.Time) bool { return until <= now })
 }

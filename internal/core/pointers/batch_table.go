@@ -29,7 +29,6 @@ func (bt *BatchTable) findHeader(d *Deposit, now mono.Time) {
 	case VersionOf(d.Record).Above(d.header.Version):
 		bt.RenewHeader(d.header, d.Signed, d.Record, now.Add(d.LifeLeft))
 	}
-	d.header.Expanded = d.header.Expanded || d.Expanded
 }
 
 // RenewHeader replaces the record of h with a newer one that is valid until the given time. The

@@ -18,7 +18,6 @@ type Header struct {
 	Signed   *wire.SignedRecord
 	Sequence Sequence // orders the objects' records; unchanged by renewals
 	Version  Sequence // orders the batch's headers; increases with each renewal
-	Expanded bool     // see Deposit.Expanded
 
 	server *Server
 	life   time.Duration // lifetime, counted from the time of signing

@@ -22,7 +22,6 @@ type Deposit struct {
 	Latency     time.Duration // to the server; a negative value keeps the known latency
 	LifeLeft    time.Duration // remaining lifetime of the record
 	Deadline    mono.Time     // when the accompanying lease token stops keeping the pointer alive
-	Expanded    bool          // this node has made the pointer from a run, for neighbors that lack runs
 
 	header *Header // set by findHeader
 }

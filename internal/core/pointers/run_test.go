@@ -223,7 +223,7 @@ func TestMemoryEstimate(t *testing.T) {
 }
 
 func TestAwaitingHasBudget(t *testing.T) {
-	s, transfer, unsure := pointers.New(named("me"), pointers.Limits{}), pointers.Transfer{}, time.Duration(0)
+	s, transfer, unsure := pointers.New(named("me"), pointers.Limits{}), wire.ServerRefTo(named("peer")), time.Duration(0)
 	for now := mono.Time(1); now < mono.Time(2*time.Hour); now = now.Add(time.Second) {
 		if s.Awaited.Await(transfer, now); s.Awaited.Incomplete(now) {
 			unsure += time.Second

@@ -23,9 +23,9 @@ type delayedAcks struct {
 }
 
 // delayAck delays m if it is an acknowledgement that may be delayed, and reports whether it did.
-func (l *loop) delayAck(k *link, m wire.Message, features wire.Feature) bool {
+func (l *loop) delayAck(k *link, m wire.Message) bool {
 	a, ok := m.(*wire.Ack)
-	if !ok || a.Busy || features&wire.LateAcks == 0 {
+	if !ok || a.Busy {
 		return false
 	}
 	h := &k.acks

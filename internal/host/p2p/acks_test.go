@@ -94,22 +94,4 @@ func TestAcksSentImmediately(t *testing.T) {
 			}
 		})
 	})
-	t.Run("to a node without the feature", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
-			a, b := linked(t)
-			older, err := b.Record().Node()
-			if err != nil {
-				t.Fatal(err)
-			}
-			older.Features, older.Version = 0, older.Version+1
-			a.LearnRecord(older)
-			a.Act(func(w env.World) {
-				w.Send(b.ID(), &wire.Ack{Tx: 1})
-				w.Send(b.ID(), &wire.Ack{Tx: 2})
-			})
-			if got := acksAfter(oneWayDelay, b); len(got) != 2 {
-				t.Errorf("got %v", got)
-			}
-		})
-	})
 }

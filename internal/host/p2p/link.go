@@ -141,9 +141,8 @@ const nonNeighborDivisor = 8
 
 // enqueue schedules m to be sent on k after the next flush.
 func (l *loop) enqueue(k *link, m wire.Message) {
-	features := wire.Feature(l.book.Record(k.id).GetFeatures())
-	if !l.delayAck(k, m, features) {
-		l.addFrame(k, wire.For(features, m))
+	if !l.delayAck(k, m) {
+		l.addFrame(k, wire.Short(m))
 	}
 }
 

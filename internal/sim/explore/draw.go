@@ -24,9 +24,6 @@ func Draw(seed uint64, i int) Scenario {
 	}
 	s.Batch = batchSize(rng)
 	s.Objects += s.Batch // at least one batch is full
-	if rng.IntN(3) == 0 {
-		s.LegacyPercent = 10 * (1 + rng.IntN(10))
-	}
 	return s
 }
 

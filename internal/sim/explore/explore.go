@@ -33,7 +33,7 @@ type Result struct {
 	Seed     uint64         `json:"seed"`
 	Runs     int            `json:"runs"`   // scenarios 0 to Runs-1 of the seed were run
 	Events   uint64         `json:"events"` // messages and timers in all measurement phases
-	Faults   map[string]int `json:"faults"` // how many scenarios had each fault, batches or legacy nodes
+	Faults   map[string]int `json:"faults"` // how many scenarios had each fault or batches
 	Failures []Failure      `json:"failures"`
 }
 

@@ -43,9 +43,8 @@ func TestDrawingIsRepeatableAndReachesEveryFault(t *testing.T) {
 		for _, label := range s.labels() {
 			seen[label] = true
 		}
-		seen["runs among legacy nodes"] = seen["runs among legacy nodes"] || (min(cfg.Batch, cfg.Objects) >= sim.MinRun && cfg.Legacy > 0)
 	}
-	for _, label := range []string{"small-batch", "large-batch", "legacy", "runs among legacy nodes"} {
+	for _, label := range []string{"small-batch", "large-batch"} {
 		if !seen[label] {
 			t.Errorf("%s was never drawn", label)
 		}
@@ -95,17 +94,17 @@ func TestViolationIncludesCommand(t *testing.T) {
 	}
 }
 
-func TestShrinkKeepsNecessaryBatchAndLegacyNodes(t *testing.T) {
+func TestShrinkKeepsNecessaryBatch(t *testing.T) {
 	broken := func(s Scenario) (v outcome, err error) {
-		if min(s.Batch, s.Objects) >= sim.MinRun && s.LegacyPercent > 0 {
+		if min(s.Batch, s.Objects) >= sim.MinRun {
 			v.oracles = []string{"placement"}
 		}
 		return v, nil
 	}
-	drawn := Scenario{Seed: 1, Nodes: 20, Seconds: 60, Objects: 2 * sim.MinRun, Batch: 2 * sim.MinRun, LegacyPercent: 40}
+	drawn := Scenario{Seed: 1, Nodes: 20, Seconds: 60, Objects: 2 * sim.MinRun, Batch: 2 * sim.MinRun}
 	s := shrinker{oracle: "placement", try: broken, best: drawn, progress: func(Scenario) {}}
 	s.shrink()
-	const want = "tapestry sim --check --nodes=2 --duration=5s --seed=1 --objects=1000 --warm=always --batch=1000 --legacy=0.01"
+	const want = "tapestry sim --check --nodes=2 --duration=5s --seed=1 --objects=1000 --warm=always --batch=1000"
 	if got := s.best.Command(); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

@@ -11,14 +11,13 @@ import (
 
 // Scenario is a random scenario, in terms of the flags of tapestry sim.
 type Scenario struct {
-	Seed          uint64
-	Nodes         int
-	Seconds       int
-	Objects       int
-	Batch         int  // objects per batch; 0: they are published individually
-	LegacyPercent int  // share of the nodes that have no optional features
-	Grown         bool // the nodes join; otherwise they start with full tables
-	Faults        []Fault
+	Seed    uint64
+	Nodes   int
+	Seconds int
+	Objects int
+	Batch   int  // objects per batch; 0: they are published individually
+	Grown   bool // the nodes join; otherwise they start with full tables
+	Faults  []Fault
 }
 
 // Fault is a fault, and the flags that cause it.
@@ -42,9 +41,6 @@ func (s Scenario) Command() string {
 	if s.Batch > 0 {
 		fmt.Fprintf(&b, " --batch=%d", s.Batch)
 	}
-	if s.LegacyPercent > 0 {
-		fmt.Fprintf(&b, " --legacy=%v", s.legacy())
-	}
 	for _, f := range s.Faults {
 		for _, x := range f.Flags {
 			fmt.Fprintf(&b, " --%s=%s", x.Name, x.Value)
@@ -52,8 +48,6 @@ func (s Scenario) Command() string {
 	}
 	return b.String()
 }
-
-func (s Scenario) legacy() float64 { return float64(s.LegacyPercent) / 100 }
 
 // labels returns the keys of Result.Faults under which the scenario is counted.
 func (s Scenario) labels() (labels []string) {
@@ -66,9 +60,6 @@ func (s Scenario) labels() (labels []string) {
 	case s.Batch > 0:
 		labels = append(labels, "small-batch")
 	}
-	if s.LegacyPercent > 0 {
-		labels = append(labels, "legacy")
-	}
 	return labels
 }
 
@@ -77,7 +68,7 @@ func (s Scenario) Config() (sim.Config, error) {
 	c := sim.Default()
 	c.Check, c.Nodes, c.Seed, c.Objects = true, s.Nodes, s.Seed, s.Objects
 	c.Duration, c.Warm, c.Command = time.Duration(s.Seconds)*time.Second, "always", s.Command()
-	c.Batch, c.Legacy = s.Batch, s.legacy()
+	c.Batch = s.Batch
 	if s.Grown {
 		c.Warm = "never"
 	}

@@ -15,7 +15,7 @@ type shrinker struct {
 	tries    int
 }
 
-// shrink removes faults one by one, then legacy nodes, nodes, time, objects and batches, until
+// shrink removes faults one by one, then nodes, time, objects and batches, until
 // nothing more can be removed.
 func (s *shrinker) shrink() {
 	for again := true; again; {
@@ -24,7 +24,6 @@ func (s *shrinker) shrink() {
 			of    func(*Scenario) *int
 			least int
 		}{
-			{func(x *Scenario) *int { return &x.LegacyPercent }, 0},
 			{func(x *Scenario) *int { return &x.Nodes }, 2},
 			{func(x *Scenario) *int { return &x.Seconds }, 5},
 			{func(x *Scenario) *int { return &x.Objects }, 0},

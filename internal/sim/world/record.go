@@ -19,7 +19,7 @@ func (h *Host) newRecord(key []byte) *lease.Chain {
 	chain := lease.New([4]uint64{w.cfg.Seed, uint64(h.number), h.generation})
 	anchor := chain.Anchor()
 	payload, err := proto.Marshal(&wire.NodeRecord{
-		Network: w.cfg.Network, Generation: h.generation, Version: h.version, Lease: anchor[:], Features: uint64(h.Features()),
+		Network: w.cfg.Network, Generation: h.generation, Version: h.version, Lease: anchor[:], Features: uint64(wire.Features),
 		Addrs:  [][]byte{{4, 10, byte(h.place >> 16), byte(h.place >> 8), byte(h.place), 0x91, 2, 0x10, 0x40, 0xcc, 3}},
 		Client: h.Role() == recovery.Client, Interim: h.Role() == recovery.Interim,
 	})

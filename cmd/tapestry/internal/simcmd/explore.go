@@ -22,8 +22,8 @@ func newExplore(ui *termui.UI) *cobra.Command {
 		Use:   "explore",
 		Short: "Search for bugs with random fault scenarios",
 		Long: `Check the invariants in short random scenarios of 10 to 60 nodes, with loss, crashes, partitions
-and other faults, with batches, and with nodes of older releases. On failure, print the command
-for the smallest failing scenario, and exit with 1.
+and other faults, and with batches. On failure, print the command for the smallest failing
+scenario, and exit with 1.
 
 The seed determines a sequence of scenarios. With --budget, they run until the time is over, or
 until --runs is reached if that is given too. The last one is completed, and shrunk if it fails.`,

@@ -59,9 +59,6 @@ and --warmup.`,
   tapestry sim --protocol chord --nodes 1000`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if slices.Contains(s.cfg.Without, "caching") {
-				fmt.Fprintln(ui.Err, "warning: --without caching has no effect, because nodes cache no pointers")
-			}
 			return simulate(ui, cmd, s)
 		},
 	}
@@ -112,11 +109,10 @@ func (s *simulation) flags(f *pflag.FlagSet) {
 	f.IntVar(&c.Replicas, "replicas", c.Replicas, "number of servers per object")
 	f.IntVar(&c.Batch, "batch", c.Batch, "objects per batch in the initial publish; 0 publishes them individually")
 	f.IntVar(&c.Servers, "servers", c.Servers, "number of nodes that publish batches")
-	f.Float64Var(&c.Legacy, "legacy", c.Legacy, "fraction of nodes that behave like older releases: they join only after receiving their pointers, and store large batches as individual pointers")
 	f.IntVar(&c.MaxPointers, "max-pointers-per-server", c.MaxPointers, "maximum number of one server's pointers at a node; 0 means 100000")
 	f.IntVar(&c.Roots, "roots", c.Roots, "number of roots (responsible nodes) per object")
 	f.IntVar(&c.MaxLinks, "max-links", c.MaxLinks, "maximum number of links per node")
-	f.Var(&c.Without, "without", "mechanisms to disable: proximity (neighbor selection); awareness, confirmations, helpers, stalls, telling (failure detector); copies, near, doors (pointers); walks, surveys, straight, drawn (defenses); caching is accepted, but has no effect")
+	f.Var(&c.Without, "without", "mechanisms to disable: proximity (neighbor selection); awareness, confirmations, helpers, stalls, telling (failure detector); copies, near, doors (pointers); walks, surveys, straight, drawn (defenses)")
 	f.StringVar(&c.Recovery, "recovery", c.Recovery, "periodic (exchange tables at fixed intervals) or reactive (after every change, for comparison)")
 	f.StringVar(&c.Warm, "warm", c.Warm, "start with a converged overlay; --warm=never joins nodes one by one, and --warm=auto does so up to 2000 nodes")
 	f.Lookup("warm").NoOptDefVal = "always"

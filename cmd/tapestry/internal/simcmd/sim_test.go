@@ -42,7 +42,7 @@ func TestInvalidSettingsAreUsageErrors(t *testing.T) {
 		{"--protocol chord --without near", "--without: not supported"},
 		{"compare --leave-every 2s --join-every 2s", "--join-every, --leave-every: not supported by the model of kademlia"},
 		{"papers --out bad.csv/plots", "--out: mkdir bad.csv"},
-		{"--without hope", "want some of awareness, caching, confirmations, copies, doors, drawn, helpers, near, proximity, stalls, straight, surveys, telling, walks"},
+		{"--without hope", "want some of awareness, confirmations, copies, doors, drawn, helpers, near, proximity, stalls, straight, surveys, telling, walks"},
 		{"--recovery sometimes", `--recovery "sometimes": want periodic or reactive`},
 		{"--protocol chord --recovery reactive", "--recovery: not supported by the model of chord"},
 		{"--protocol pastry", "pastry"},

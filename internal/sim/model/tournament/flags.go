@@ -14,5 +14,5 @@ var Flags = []string{
 // faults nor the load. A comparison accepts them, and omits them from the runs of the models.
 var OverlayFlags = []string{
 	"check", "trace", "reconcile", "cpuprofile", "memprofile",
-	"warm", "recovery", "without", "legacy", "max-links", "max-pointers-per-server",
+	"warm", "recovery", "without", "max-links", "max-pointers-per-server",
 }
