@@ -41,7 +41,7 @@ func (it *iterativeLookup) recordOf(id idspace.ID) *wire.SignedRecord {
 
 // widen turns the query q, with the body m, into one for a witness, if q.to can be one.
 func (it *iterativeLookup) widen(e env.Env, call env.Call, q *iterativeQuery, m *wire.Locate) {
-	if node, err := it.recordOf(q.to).Node(); !it.salted || err != nil || !node.Understands(wire.Witnesses) {
+	if !it.salted || it.recordOf(q.to) == nil {
 		return
 	}
 	for _, k := range it.keys {

@@ -1,14 +1,14 @@
 package wire
 
-// Feature is a set of optional protocol features, as bits of Hello.features and
-// NodeRecord.features. They are listed in docs/protocol.md §9.
+// Feature is a set of protocol features, as bits of Hello.features and NodeRecord.features. They are
+// listed in docs/protocol.md §9.
 //
-// If a feature adds data that an older peer cannot safely ignore, that data is sent only to nodes
-// whose record advertises the feature (see Understands). To add a feature, define a constant here,
-// include it in Features, and add it to the table in the specification. Never reuse a bit.
+// To add a feature, define a constant here, include it in Features but not in Required, and add it
+// to the table in the specification. Send its data only to nodes whose record advertises it. Never
+// reuse a bit.
 type Feature uint64
 
-// Optional features.
+// The features.
 const (
 	Brief             Feature = 1 << iota // short records, which omit redundant fields (brief.go)
 	LateAcks                              // delayed Acks, each of which may acknowledge several envelopes
@@ -21,8 +21,8 @@ const (
 	Witnesses                             // iterative queries for several keys, which may be routed
 )
 
-// Features is the set of all features that this version supports.
-const Features = Brief | LateAcks | ConfirmedStreams | SharedSecrets | ClientMulticasts | EarlyJoins | Runs | RelayedMulticasts | Witnesses
+// Required is the set of features without which a peer is refused.
+const Required = Brief | LateAcks | ConfirmedStreams | SharedSecrets | ClientMulticasts | EarlyJoins | Runs | RelayedMulticasts | Witnesses
 
-// Understands reports whether the record advertises all features in f.
-func (r *NodeRecord) Understands(f Feature) bool { return Feature(r.GetFeatures())&f == f }
+// Features is the set of features that this node advertises.
+const Features = Required

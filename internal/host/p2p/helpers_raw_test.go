@@ -93,7 +93,7 @@ func (r *rawPeer) greet() network.Stream {
 func (r *rawPeer) hello() []byte { return frame(r.helloMessage()) }
 
 func (r *rawPeer) helloMessage() *wire.Hello {
-	return &wire.Hello{Version: 1, Network: overlay, Record: r.record(overlay)}
+	return &wire.Hello{Version: 1, Features: uint64(wire.Features), Network: overlay, Record: r.record(overlay)}
 }
 
 // record returns the peer's own signed node record.

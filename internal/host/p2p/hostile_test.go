@@ -66,7 +66,7 @@ func newHostileOverlayWith(t *testing.T, cfg p2p.Config) *hostileOverlay {
 	if v.to, err = v.host.NewStream(t.Context(), v.nodes[0].Peer(), p2p.Protocol(overlay)); err != nil {
 		t.Fatal(err)
 	}
-	v.send(&wire.Hello{Version: 1, Network: overlay, Record: nodeRecord(overlay, v.host.ID(), v.key)})
+	v.send(&wire.Hello{Version: 1, Features: uint64(wire.Features), Network: overlay, Record: nodeRecord(overlay, v.host.ID(), v.key)})
 	return v
 }
 

@@ -44,9 +44,9 @@ const maxConflicts = 16
 // maxUnreadable is the number of peers with undecodable frames that are remembered.
 const maxUnreadable = 4096
 
-// conflicts tracks peers whose protocol version is incompatible with this node's. Each is logged
-// once. After the first maxConflicts, logging is limited to once a minute, because an attacker can
-// create any number of peer IDs.
+// conflicts tracks peers whose protocol version or features are incompatible with this node's. Each
+// is logged once. After the first maxConflicts, logging is limited to once a minute, because an
+// attacker can create any number of peer IDs.
 type conflicts struct {
 	network string
 	counts  *counts
@@ -117,7 +117,9 @@ func (c *conflicts) all() []string {
 func (c *conflicts) identified(p peer.ID, protocols []protocol.ID) {
 	theirs := versionsOf(c.network, protocols)
 	if len(theirs) == 0 || slices.Contains(theirs, version) {
-		c.remove(p)
+		if c.of(p) != adviceFeatures { // Only a hello shows the features.
+			c.remove(p)
+		}
 		return
 	}
 	c.counts.faults.add(faultVersion)
@@ -132,6 +134,14 @@ func (c *conflicts) report(p peer.ID, theirs int) {
 	} else {
 		advice += "update tapestry on the other host"
 	}
+	c.note(p, advice)
+}
+
+// adviceFeatures is the advice for a peer that lacks one of wire.Required.
+const adviceFeatures = "it lacks required features of the protocol: update tapestry on the other host to 0.10.0 or later"
+
+// note records, and logs once, why this node does not communicate with p.
+func (c *conflicts) note(p peer.ID, advice string) {
 	if c.add(p, advice) {
 		c.log.Do(func() {
 			logger.Warnw("incompatible node: "+advice, "condition", "incompatible_peer", "network", c.network, "peer", p)

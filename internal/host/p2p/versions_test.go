@@ -86,6 +86,53 @@ func TestVersionConflictFromHello(t *testing.T) {
 	})
 }
 
+func TestFeaturesAreRequired(t *testing.T) {
+	for missing := wire.Feature(1); missing&wire.Required != 0; missing <<= 1 {
+		synctest.Test(t, func(t *testing.T) {
+			_, s := startNodes(t, 1, p2p.Config{})
+			r := newRawPeer(t, s[0])
+			greet := func(features wire.Feature) p2p.Status {
+				hello := r.helloMessage()
+				hello.Features = uint64(features)
+				r.write(r.open(), frame(hello))
+				time.Sleep(time.Second)
+				return s[0].Status()
+			}
+			if got := greet(wire.Features &^ missing); len(got.Conflicts) != 1 || !strings.Contains(got.Conflicts[0], adviceFeatures) {
+				t.Errorf("without feature %d: conflicts %q", missing, got.Conflicts)
+			}
+			if n := len(s[0].got(wire.KindHello)); n != 0 {
+				t.Errorf("without feature %d: %d hellos were accepted", missing, n)
+			}
+			// A new protocol makes libp2p identify the peer again.
+			r.host.SetStreamHandler("/other", func(s network.Stream) { s.Reset() })
+			time.Sleep(time.Second)
+			if got := s[0].Status().Conflicts; len(got) != 1 {
+				t.Errorf("after identify: conflicts %q", got)
+			}
+			const unknown = 1 << 40
+			if got := greet(wire.Features | unknown); len(got.Conflicts) != 0 || len(s[0].got(wire.KindHello)) != 1 {
+				t.Errorf("after an upgrade: conflicts %q, or the hello was not accepted", got.Conflicts)
+			}
+		})
+	}
+}
+
+const adviceFeatures = "lacks required features of the protocol: update tapestry on the other host"
+
+func TestFeaturesOfSeedAreInJoinError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, s := startNodes(t, 1, p2p.Config{})
+		r := newRawPeer(t, s[0])
+		hello := r.helloMessage()
+		hello.Features = uint64(wire.Features &^ wire.Witnesses)
+		r.host.SetStreamHandler(p2p.Protocol(overlay), func(network.Stream) { r.write(r.open(), frame(hello)) })
+		if err := joinError(t, s[0], r.host); !strings.Contains(err.Error(), adviceFeatures) {
+			t.Errorf("Join error = %q", err)
+		}
+	})
+}
+
 // The seed behaves like a node that cannot decode this node's frames: it resets the first stream
 // with a protocol violation, and then bans the peer. The join error must report the violation
 // rather than the ban.

@@ -214,7 +214,7 @@ func newFlooder(t *testing.T, from, to host.Host) *flooder {
 	check(t, err)
 	f.to = s
 	key := from.Peerstore().PrivKey(from.ID())
-	f.send(&wire.Hello{Version: 1, Network: "default", Record: f.node(key)})
+	f.send(&wire.Hello{Version: 1, Features: uint64(wire.Features), Network: "default", Record: f.node(key)})
 	return f
 }
 
