@@ -87,7 +87,6 @@ type Listener struct {
 // registration is an *endpoint.Registration. It hides that type from importers; see stack.Slot.
 type registration interface {
 	Withdraw() <-chan struct{}
-	AwaitSessions(context.Context) (remaining int)
 }
 
 // Listen publishes node as a replica of the named service, until the listener or the node is
@@ -169,7 +168,7 @@ func (l *Listener) Shutdown(ctx context.Context) error {
 	case <-l.registration.Withdraw():
 	case <-ctx.Done():
 	}
-	if !l.quota.awaitEmpty(ctx) || l.registration.AwaitSessions(ctx) > 0 {
+	if !l.quota.awaitEmpty(ctx) {
 		return opError("shutdown", l.addr, ctx.Err())
 	}
 	return nil

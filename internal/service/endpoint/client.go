@@ -46,14 +46,11 @@ type outbound struct {
 }
 
 // Connect returns a channel to a replica, which may be this node, once that has responded. All
-// channels to a node share one session, unless the node runs release 0.3.0.
+// channels to a node share one session.
 func (e *Endpoint) Connect(ctx context.Context, replica peer.AddrInfo, target mux.Target) (*mux.Channel, error) {
 	ch, err := e.channel(ctx, replica, target)
 	if err == nil {
 		err = awaitReady(ctx, ch)
-	}
-	if errors.Is(err, errVersion1) {
-		return e.connectVersion1(ctx, replica, target)
 	}
 	return ch, err
 }

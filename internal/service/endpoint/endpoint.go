@@ -84,7 +84,6 @@ func New(n *overlay.Node, p *publisher.Publisher, peers *peers.Service) *Endpoin
 // Start registers the handlers for sessions, and for listing the names of services.
 func (e *Endpoint) Start() {
 	e.node.Handle(App, overlay.Handler{
-		Session: e.serveVersion1,
 		Deliver: func(context.Context, overlay.Inbound) ([]byte, error) { return EncodeNames(e.Names()), nil },
 	})
 	e.node.Handle(sessionApp, overlay.Handler{Session: e.serveStream})

@@ -9,15 +9,11 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 )
 
 // A Registration is the entry of one listener.
 type Registration struct {
-	// sessions has those of version 1, which deliver a closed connection's data only as they end.
-	sessions job.Tracker
-
 	endpoint    *Endpoint
 	name        string
 	handler     Handler
@@ -77,11 +73,6 @@ func (r *Registration) Withdraw() <-chan struct{} {
 		r.remove()
 	}
 	return r.withdrawn
-}
-
-// AwaitSessions waits for the sessions of version 1, and returns how many outlast ctx.
-func (r *Registration) AwaitSessions(ctx context.Context) (remaining int) {
-	return r.sessions.Wait(ctx)
 }
 
 func (r *Registration) unpublish() {

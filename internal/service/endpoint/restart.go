@@ -62,7 +62,7 @@ func (e *Endpoint) checkSessions(opened network.Conn, sessions map[idspace.ID]*m
 			err = e.check(overlay.WithConn(ctx, opened), peer.AddrInfo{ID: p}, id)
 		}
 		cancel()
-		if err == errUnknownSession || err == errVersion1 {
+		if err == errUnknownSession || err == errNoSessions {
 			s.Abort(err)
 		}
 	}

@@ -17,7 +17,7 @@ type inbound struct {
 	id idspace.ID
 }
 
-// serveStream serves a stream of version 2. The node has authenticated and admitted its peer.
+// serveStream serves a stream of a session. The node has authenticated and admitted its peer.
 func (e *Endpoint) serveStream(ctx context.Context, id idspace.ID, s network.Stream) {
 	s.SetReadDeadline(time.Now().Add(handshakeTimeout))
 	why, err := readByte(s)

@@ -16,8 +16,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 )
 
-// sessionApp is the application of the streams of version 2. Their GUID identifies the session.
+// sessionApp is the application of the streams of sessions. Their GUID identifies the session.
 const sessionApp = App + "/2"
+
+// errNoSessions means that the peer has not started its endpoint, or has closed it.
+var errNoSessions = fmt.Errorf("%w: the peer accepts no sessions", mux.ErrLost)
 
 // A purpose is the first byte of such a stream.
 type purpose byte
@@ -85,7 +88,7 @@ func classify(err error) error {
 	}
 	switch {
 	case code == overlay.CodeNoHandler:
-		return errVersion1
+		return errNoSessions
 	case overlay.EndsSession(err):
 		return fmt.Errorf("%w: %v", mux.ErrLost, err)
 	}

@@ -78,11 +78,9 @@ func (s *Session) Channel(t Target) *Channel {
 	if s.err != nil || s.status.Draining {
 		return nil
 	}
-	ch := &Channel{Changed: job.NewSignal(), session: s, target: t, conns: map[*Conn]struct{}{}, listening: s.cfg.Version1}
+	ch := &Channel{Changed: job.NewSignal(), session: s, target: t, conns: map[*Conn]struct{}{}}
 	s.channels[t.Service] = append(s.channels[t.Service], ch)
-	if !ch.listening {
-		s.request(withPayload(frameQuery, t.Service[:]))
-	}
+	s.request(withPayload(frameQuery, t.Service[:]))
 	return ch
 }
 
@@ -178,12 +176,9 @@ func (ch *Channel) open(ctx context.Context, alternative bool) (*Conn, error) {
 }
 
 func (c *Conn) sendOpen() {
-	f := frame{typ: frameOpen}
-	if !c.session.cfg.Version1 {
-		t := c.channel.target
-		t.alternative = c.alternative
-		f = t.frame()
-	}
+	t := c.channel.target
+	t.alternative = c.alternative
+	f := t.frame()
 	f.id = c.id
 	c.session.request(f)
 }

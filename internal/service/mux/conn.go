@@ -161,9 +161,6 @@ func (c *Conn) abort(err error) {
 // The latter follows only the loss of the main path, so a client uses that.
 func (s *Session) sendRelease(p *path, id uint32, code Code) {
 	f := frame{typ: frameRelease, id: id, value: uint32(code)}
-	if s.cfg.Version1 {
-		f.typ = frameReset
-	}
 	if !s.isServer() {
 		p = s.main
 	}
@@ -202,19 +199,11 @@ func (c *Conn) handle(f frame) error {
 	case frameClose:
 		c.out.handleClose(f.value)
 		c.handleFin()
-		c.handleLast(errBrokenPipe)
+		c.abort(errBrokenPipe)
 	case frameReset:
-		c.handleLast(Code(f.value))
+		c.abort(Code(f.value))
 	}
 	return nil
-}
-
-func (c *Conn) handleLast(err error) {
-	if c.session.cfg.Version1 {
-		c.fail(err)
-	} else {
-		c.abort(err)
-	}
 }
 
 // Failed reports whether the peer reset the connection, or the session was lost, before the

@@ -12,10 +12,9 @@ import (
 
 type frameType uint8
 
-// Version 1 has the types up to frameEnd.
+// Type 1 is reserved.
 const (
-	frameOpen       frameType = iota + 1 // the client opens a connection, in version 1
-	frameAccept                          // the server accepts it
+	frameAccept     frameType = iota + 2 // the server accepts a connection
 	frameData                            // value is the length of the payload that follows
 	frameWindow                          // the receiver may send value more bytes
 	frameFin                             // the sender writes no more

@@ -19,11 +19,8 @@ const (
 	clientTimeout = 30 * time.Second
 	// lingerTimeout replaces clientTimeout once the server has ended the session.
 	lingerTimeout = 3 * time.Second
-	// A peer has minEndTimeout to react to frameEnd. In version 1, it also gets the time that the
-	// preceding data takes at minRate bytes a second, up to maxFlushTime.
-	minEndTimeout = 10 * time.Second
-	minRate       = 10_000
-	maxFlushTime  = 5 * time.Minute
+	// A peer has endTimeout to react to frameEnd.
+	endTimeout = 10 * time.Second
 
 	// The intervals between pings, with and without open connections.
 	pingInterval     = 2 * time.Second
@@ -177,13 +174,6 @@ func (p *path) handlePong(number uint32) {
 	}
 	p.pingedAt = time.Time{}
 	p.pong.Notify()
-}
-
-func (p *path) endTimeout() time.Duration {
-	if !p.session.cfg.Version1 {
-		return minEndTimeout
-	}
-	return minEndTimeout + time.Duration(min(p.written/minRate, int64(maxFlushTime/time.Second)))*time.Second
 }
 
 // keepAlive shows a peer that sends data that this end is alive. On a slow link, the peer's pings

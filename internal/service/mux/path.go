@@ -63,7 +63,6 @@ type path struct {
 	writing    bool    // a goroutine is writing to the transport
 	buffered   bool    // see Transport.TryWrite
 	lastWriter uint32  // if connections alternate, a batch is cheaper than a write for each
-	written    int64
 	lastSent   time.Time
 	idle, age  int // in rounds of Session.sweep
 	reads      int // since the last whole frame; only readLoop uses it
@@ -145,7 +144,6 @@ func (p *path) appendBatch(b []byte, size int) []byte {
 	if turns > 0 {
 		p.sent.Notify()
 	}
-	p.written += int64(len(b))
 	p.lastSent = time.Now()
 	return b
 }
@@ -251,9 +249,6 @@ func (p *path) apply(f frame) (then func(), err error) {
 	}
 	if len(p.control) > maxQueued+128*(len(s.conns)+len(s.channels)) {
 		return nil, fmt.Errorf("%w: peer does not read", errProtocol)
-	}
-	if s.cfg.Version1 && f.typ > frameEnd {
-		return nil, nil
 	}
 	if s.main != nil {
 		s.endOutage()

@@ -49,7 +49,7 @@ func (c *Conn) handleData(p []byte) error {
 		return fmt.Errorf("%w: data beyond the window or the end of connection %d", errProtocol, c.id)
 	}
 	c.countFrame(len(p))
-	if !r.unacked && !c.session.cfg.Version1 {
+	if !r.unacked {
 		r.unacked = true
 		c.session.unacked[c] = struct{}{}
 	}

@@ -5,7 +5,6 @@ import (
 	"net"
 	"os"
 	"sync"
-	"time"
 )
 
 // maxUnsent is how far a Write may run ahead of the connection's path, in bytes.
@@ -52,7 +51,7 @@ func (c *Conn) Mark() (unread func() bool) {
 	return func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return w.peerClosed && w.peerRead <= offset && !s.cfg.Version1
+		return w.peerClosed && w.peerRead <= offset
 	}
 }
 
@@ -93,7 +92,7 @@ func (c *Conn) reserve(n int) int {
 	for w.buf.size+n > w.capacity {
 		if !c.session.grow(&w.capacity) {
 			n = w.capacity - w.buf.size
-			w.needsAck = !c.session.cfg.Version1
+			w.needsAck = true
 		}
 	}
 	return n
@@ -198,9 +197,6 @@ func (c *Conn) appendNext(b []byte) []byte {
 	case w.fin && !w.finSent:
 		w.finSent = true
 		f = frame{typ: frameFin}
-	case c.session.cfg.Version1:
-		c.session.closedAt = time.Now()
-		c.remove()
 	default:
 		w.lastSent = true
 	}
@@ -217,10 +213,6 @@ func (c *Conn) appendData(b []byte) []byte {
 	w.next += int64(n)
 	w.changed.Broadcast()
 	c.countFrame(n)
-	if c.session.cfg.Version1 {
-		c.discardSent(n)
-	} else {
-		c.measureLoad(n)
-	}
+	c.measureLoad(n)
 	return b
 }

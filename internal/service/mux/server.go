@@ -55,8 +55,6 @@ func (s *Session) Withdraw(service idspace.ID) {
 
 func (s *Session) handleAtServer(p *path, f frame) (then func(), err error) {
 	switch f.typ {
-	case frameOpen:
-		return s.handleOpen(p, f.id, Target{})
 	case frameDial:
 		return s.handleOpen(p, f.id, parseTarget(f.payload))
 	case frameQuery:

@@ -14,13 +14,11 @@ import (
 
 // Config describes one end of a session.
 type Config struct {
-	// Version1 selects the protocol of release 0.3.0, whose sessions have one path and one service.
-	Version1 bool
 	// Budget, if not nil, is charged for the growth of buffers.
 	Budget *Budget
 
 	// Lookup makes this end the server. It returns a service if that accepts connections. It must
-	// not call the session. In version 1, the ID is zero.
+	// not call the session.
 	Lookup func(service idspace.ID) (Service, bool)
 	// AwaitLoss makes a server keep its connections while there is no path. It is called during an
 	// outage, and returns the reason when it finds that the client will not return, or ctx is done.
@@ -54,7 +52,6 @@ type Session struct {
 
 	// These are for a client.
 	channels map[idspace.ID][]*Channel
-	closedAt time.Time // when the last frame of a connection was sent, in version 1
 	lastID   uint32
 	tuning
 }
@@ -113,7 +110,7 @@ func (s *Session) endIfDrained() {
 		s.abort(errEnded)
 		return
 	}
-	s.endTimer = time.AfterFunc(s.main.endTimeout(), func() { s.Abort(errEnded) })
+	s.endTimer = time.AfterFunc(endTimeout, func() { s.Abort(errEnded) })
 	s.main.send(frame{typ: frameEnd})
 }
 
@@ -137,9 +134,6 @@ func (s *Session) Flush(ctx context.Context) (remaining int) {
 		if c.out.buf.size > 0 || c.out.lost {
 			remaining++
 		}
-	}
-	if s.cfg.Version1 && !s.awaitPongAfter(ctx, s.closedAt) {
-		remaining++
 	}
 	return remaining
 }

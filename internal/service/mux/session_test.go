@@ -20,10 +20,7 @@ type end struct {
 }
 
 func newEnd(transport net.Conn, onOpen func(*Conn)) end {
-	return newEndWith(Config{Version1: true}, transport, onOpen)
-}
-
-func newEndWith(cfg Config, transport net.Conn, onOpen func(*Conn)) end {
+	var cfg Config
 	if onOpen != nil {
 		cfg.Lookup = new(testNet).lookup(onOpen)
 	}
@@ -43,6 +40,12 @@ func encode(frames ...frame) (b []byte) {
 
 func data(id uint32, size int) frame { return frame{frameData, id, uint32(size), make([]byte, size)} }
 
+func dial(id uint32) frame {
+	f := testTarget.frame()
+	f.id = id
+	return f
+}
+
 func attach(id uint32, a attachment) frame {
 	f := a.frame()
 	f.id = id
@@ -54,11 +57,11 @@ func feed(input []byte, onOpen func(*Conn)) error {
 	near, far := net.Pipe()
 	defer far.Close()
 	go far.Write(input)
-	return newEndWith(Config{}, near, onOpen).Run(context.Background())
+	return newEnd(near, onOpen).Run(context.Background())
 }
 
 func TestSessionRejectsViolations(t *testing.T) {
-	open, full := frame{typ: frameOpen, id: 1}, data(1, maxPayload)
+	open, full := dial(1), data(1, maxPayload)
 	for name, input := range map[string][]byte{
 		"oversized frame":        encode(open, data(1, maxPayload+1)),
 		"beyond the window":      encode(open, full, full, full, full, data(1, 1)),
@@ -93,8 +96,8 @@ func FuzzFrame(f *testing.F) {
 }
 
 func FuzzSession(f *testing.F) {
-	f.Add(encode(frame{typ: frameOpen, id: 1}, data(1, 3), frame{typ: frameWindow, id: 1, value: 1<<32 - 1}, frame{typ: frameClose, id: 1}))
-	f.Add(encode(frame{typ: frameOpen, id: 1}, data(1, 3), attach(1, attachment{epoch: 1, idle: true}), frame{typ: frameHeavy, id: 1}, testTarget.frame()))
+	f.Add(encode(dial(1), data(1, 3), frame{typ: frameWindow, id: 1, value: 1<<32 - 1}, frame{typ: frameClose, id: 1}))
+	f.Add(encode(dial(1), data(1, 3), attach(1, attachment{epoch: 1, idle: true}), frame{typ: frameHeavy, id: 1}, testTarget.frame()))
 	f.Add(encode(frame{typ: framePong, value: 1}, frame{typ: frameDrain}, frame{typ: 99}, frame{typ: frameEnd}))
 	f.Fuzz(func(t *testing.T, input []byte) {
 		synctest.Test(t, func(t *testing.T) {
@@ -225,7 +228,7 @@ func TestSessionEndsIfServerIgnoresEnd(t *testing.T) {
 		})
 		select {
 		case <-ended:
-		case <-time.After(minEndTimeout + time.Second):
+		case <-time.After(endTimeout + time.Second):
 			t.Error("the session is still running")
 		}
 	})
