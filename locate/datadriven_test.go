@@ -279,7 +279,7 @@ func (s *harness) reply(d *datadriven.TestData) {
 		body.Replicas = append(body.Replicas, s.found(name, server, s.Duration(rtt), envtest.Arg(d, "bad", "")))
 	}
 	names := strings.FieldsFunc(envtest.Arg(d, "names", ""), func(r rune) bool { return r == '+' })
-	if by := envtest.Arg(d, "by", ""); by != "" && !d.HasArg("old") { // a responder lists itself, unless it runs the first release
+	if by := envtest.Arg(d, "by", ""); by != "" && !d.HasArg("unlisted") { // An honest responder lists itself.
 		names = append(names, by)
 	}
 	for _, name := range names {

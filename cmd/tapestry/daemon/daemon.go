@@ -218,7 +218,6 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 		hosts.AcceptPings(d.node)
 		d.health.Register("node", d.nodeConditions)
 		err = d.setAttributes()
-		stack.Of(d.node).Overlay.P2P.ServeLegacyDialBacks()
 		err = errors.Join(err, d.openFiles(show))
 	}
 	if errors.Is(err, tapestry.ErrDatastore) {

@@ -10,7 +10,7 @@
 //   - evidence.go: deciding whether members can dial this host.
 //   - reachability.go: collecting that evidence, and mapping ports if they cannot.
 //   - probe.go: asking members to dial this host back.
-//   - compat_autonat.go: the same with older releases.
+//   - autonat.go: the same by AutoNAT, for members that serve no dial-backs.
 //   - own_addrs.go: the addresses that the node announces.
 //   - relay.go: relaying connections to this node's clients.
 //   - reservations.go: making this node's routers its relays.

@@ -21,7 +21,7 @@ import (
 var logger = logging.Logger("tapestry/net")
 
 // HostOptions enables the parts of NAT traversal that only a host's constructor can: dial-backs,
-// the AutoNAT service for older nodes, and hole punching. Settings that the user has made stay.
+// the AutoNAT service, and hole punching. Settings that the user has made stay.
 func HostOptions(cfg *libp2p.Config) error {
 	serveAutoNAT(cfg)
 	return cfg.Apply(hostconfig.Option, enableHolePunching, dialback.HostOption)
@@ -47,8 +47,7 @@ type Overlay interface {
 	Reconnect(c network.Conn, mayMigrate bool)
 	// ServesDialBack reports whether p advertises the dial-back protocol.
 	ServesDialBack(p peer.ID) bool
-	// OpenDialBack opens a stream of that protocol to a connected peer, or else one of
-	// dialback.LegacyApp.
+	// OpenDialBack opens a stream of that protocol to a connected peer.
 	OpenDialBack(ctx context.Context, p peer.ID) (network.Stream, error)
 	// AddrsChanged reports that Traversal.Addrs may have a new result.
 	AddrsChanged()

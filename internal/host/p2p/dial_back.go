@@ -84,15 +84,11 @@ func (n *natOverlay) ServesDialBack(p peer.ID) bool {
 
 // OpenDialBack implements nat.Overlay.
 func (n *natOverlay) OpenDialBack(ctx context.Context, p peer.ID) (network.Stream, error) {
-	proto, app := dialBackProtocol(n.cfg.Network), ""
-	if !n.ServesDialBack(p) {
-		proto, app = BodyProtocol(n.cfg.Network), dialback.LegacyApp
-	}
-	s, err := n.conns.openStream(ctx, p, proto)
+	s, err := n.conns.openStream(ctx, p, dialBackProtocol(n.cfg.Network))
 	if err != nil {
 		return nil, err
 	}
-	if err := writeBodyHello(s, n.credentials.bodyHello(records.IDOf(p), app, idspace.ID{})); err != nil {
+	if err := writeBodyHello(s, n.credentials.bodyHello(records.IDOf(p), "", idspace.ID{})); err != nil {
 		s.Reset()
 		return nil, err
 	}

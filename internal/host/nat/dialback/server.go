@@ -65,9 +65,7 @@ func newServer(newHost func() (host.Host, error)) *Server {
 }
 
 // Serve serves one probe, and sends each result as soon as it is known.
-func (srv *Server) Serve(ctx context.Context, s network.Stream) { srv.serve(ctx, s, false) }
-
-func (srv *Server) serve(ctx context.Context, s network.Stream, legacy bool) {
+func (srv *Server) Serve(ctx context.Context, s network.Stream) {
 	defer s.Close()
 	_ = s.SetDeadline(time.Now().Add(Timeout)) // Without deadlines, the stream ends with the node.
 	var listed []string
@@ -89,21 +87,16 @@ func (srv *Server) serve(ctx context.Context, s network.Stream, legacy bool) {
 		return
 	}
 	defer srv.release(p)
-	targets := targetsOf(listed, ip, !legacy && !manet.IsPublicAddr(remote))
+	targets := targetsOf(listed, ip, !manet.IsPublicAddr(remote))
 	results := make(chan Tried)
 	for _, a := range targets {
 		go func() { results <- srv.try(ctx, h, p, a, ip) }()
 	}
 	// A write error means that the requester needs no further results.
-	unsent := []Tried{}
 	for range targets {
-		if t := <-results; legacy {
-			unsent = append(unsent, t)
-		} else {
-			_ = enc.Encode([]Tried{t})
-		}
+		_ = enc.Encode([]Tried{<-results})
 	}
-	_ = enc.Encode(unsent)
+	_ = enc.Encode([]Tried{})
 }
 
 // acquire begins a probe for p. It returns the host to dial with, or nil if the server is busy.

@@ -68,13 +68,19 @@ func TestServerResponses(t *testing.T) {
 	srv.mtu = func(multiaddr.Multiaddr) (int, error) { return 1280, nil }
 	probe := func() (tried []Tried, err error) {
 		s := &fakeStream{request: strings.NewReader(`["` + openAddr + `","` + foreignAddr + `","` + closedAddr + `"]`)}
-		srv.ServeLegacy(t.Context(), s)
+		srv.Serve(t.Context(), s)
 		dec := json.NewDecoder(strings.NewReader(s.response.String()))
 		var hello greeting
 		if err := dec.Decode(&hello); err != nil || hello.SeenAs != "192.0.2.7" || hello.Time.IsZero() {
 			t.Fatalf("greeting %+v, %v", hello, err)
 		}
-		err = dec.Decode(&tried)
+		for {
+			var results []Tried
+			if err = dec.Decode(&results); len(results) == 0 {
+				break
+			}
+			tried = append(tried, results...)
+		}
 		slices.SortFunc(tried, func(a, b Tried) int { return strings.Compare(a.Addr, b.Addr) })
 		return tried, err
 	}

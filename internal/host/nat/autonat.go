@@ -13,7 +13,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/nat/dialback"
 )
 
-// serveAutoNAT enables the service with which nodes up to release 0.4.0 test their reachability.
+// serveAutoNAT enables libp2p's AutoNAT service. The setting also turns on dial-backs (see
+// dialback.HostOption).
 func serveAutoNAT(cfg *libp2p.Config) {
 	cfg.AutoNATConfig.EnableService = true
 	if cfg.ThrottleInterval == 0 { // The default of 30 requests a minute is too low for a seed.
@@ -21,8 +22,8 @@ func serveAutoNAT(cfg *libp2p.Config) {
 	}
 }
 
-// requestAutoNAT is like request, for a helper of release 0.4.0 or earlier. AutoNAT dials only
-// public addresses, and does not report which port it has reached.
+// requestAutoNAT is like request, for a helper that serves no dial-backs, such as a program's host
+// without QUIC. AutoNAT dials only public addresses, and does not report which port it has reached.
 func (d *detector) requestAutoNAT(ctx context.Context, p peer.ID, _ func(dialback.Tried) bool) (dialback.Report, network.Conn, error) {
 	forwarded := d.forwardedAddrs(d.seenBy(p))
 	conn, err := d.host.AskAutoNAT(ctx, p, slices.Concat(forwarded, d.DirectAddrs()))
