@@ -45,7 +45,7 @@ func (d doubts) ofNode(e env.Env) absence.Doubt {
 	return d.absence.Doubt(e.Now(), absence.Query{})
 }
 
-// doubtIn returns the reason in a refusal. Older releases give none.
+// doubtIn returns the reason in a refusal. It may give none.
 func doubtIn(refusal *wire.Routed) absence.Doubt {
 	m, _ := wire.Unpack(refusal.Body, new(wire.LocateReply))
 	return absence.Doubt(m.GetDoubt())

@@ -128,7 +128,7 @@ func TestKnownFingerprint(t *testing.T) {
 }
 
 // TestKnownChangesNoResult runs each random lookup twice. The model is an overlay of nodes that
-// ignore the known replicas, as older releases do.
+// ignore the known replicas.
 func TestKnownChangesNoResult(t *testing.T) {
 	for _, seed := range sizetest.Search(t, 1, 300) {
 		got := randomLookup(t, seed, func(*wire.Locate) {})

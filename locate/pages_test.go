@@ -23,8 +23,8 @@ func (r *outcomeRecorder) Deliver(d env.Delivery) {
 	}
 }
 
-// TestPaging runs lookups against four model roots. Each is honest (h), ignores the cursor like
-// older releases (o), has dropped servers (d), hides all servers (e), or never sends a page (s).
+// TestPaging runs lookups against four model roots. Each is honest (h), ignores the cursor (o),
+// has dropped servers (d), hides all servers (e), or never sends a page (s).
 func TestPaging(t *testing.T) {
 	for _, c := range []struct {
 		roots          string

@@ -119,7 +119,7 @@ func (n *Node) sendToClients(ctx context.Context, to Prefix, app string, payload
 		switch {
 		case more:
 			incomplete = "there are too many clients to reach by a prefix; address all nodes"
-		case err != nil && !errors.Is(err, ErrNoHandler): // The first release cannot list them.
+		case err != nil && !errors.Is(err, ErrNoHandler): // The root has not registered its handlers yet.
 			incomplete = "the clients could not be listed"
 		}
 		clients = slices.DeleteFunc(listed, func(id idspace.ID) bool { return id == n.Self || idspace.Hex.CommonPrefix(id, to.ID) < to.Digits })

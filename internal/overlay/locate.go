@@ -129,7 +129,7 @@ func (n *Node) LocateEach(ctx context.Context, key pointers.Key, l Lookup, repor
 	case out == nil || len(reported) == 0:
 		return err
 	case more && out.Incomplete && l.ReportIncomplete:
-		cause := fmt.Errorf("%w: the roots are at their limit of servers per object, did not respond, may lack pointers, or run an older release", ErrIncomplete)
+		cause := fmt.Errorf("%w: the roots are at their limit of servers per object, did not respond, or may lack pointers", ErrIncomplete)
 		return &OpError{Op: "locate", ID: key.GUID, Err: cause}
 	}
 	return nil // The reported servers stand, even if they have since turned out to be gone.

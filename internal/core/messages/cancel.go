@@ -15,7 +15,7 @@ import (
 // (docs/adr/0062-long-calls.md). A cancellation is routed like its message.
 
 const (
-	// cancelApp is the reserved application of cancellations. Older releases refuse it.
+	// cancelApp is the reserved application of cancellations.
 	cancelApp = builtinAppPrefix + "cancel"
 	// secretSize is the size of the secret in a cancellation. The message's application follows it.
 	secretSize = 8

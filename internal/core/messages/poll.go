@@ -17,7 +17,7 @@ import (
 // and tell that node that the sender still waits.
 
 const (
-	// pollApp is the reserved application of polls. Older releases refuse it for lack of a handler.
+	// pollApp is the reserved application of polls.
 	pollApp = builtinAppPrefix + "poll"
 	// The time from the result of one poll to the next poll, normally and after a miss.
 	pollInterval, pollRetryDelay = 5 * time.Second, 2 * time.Second
@@ -90,7 +90,7 @@ func (c *Carrier) onPollTimer(e env.Env, s *send) {
 	case s.call == 0 && !s.Repeat: // between two attempts
 		e.SetTimer(pollTimer(s.Call), pollInterval)
 	case e.Now().Sub(s.poll.confirmed) > handlerLease:
-		c.onHandlerLost(e, s, "no sign of the handler for two minutes, which is the limit of release 0.3.0 and earlier")
+		c.onHandlerLost(e, s, "no sign of the handler for two minutes")
 	default:
 		c.sendPoll(e, s)
 	}
@@ -139,8 +139,6 @@ func (c *Carrier) onPollResult(e env.Env, s *send, r *wire.Routed, why wire.Refu
 	switch why {
 	case wire.Refusal_REFUSAL_NONE:
 		missed = p.applyReply(e, r)
-	case wire.Refusal_REFUSAL_NO_HANDLER: // a live node of an older release
-		p.misses = 0
 	case wire.Refusal_REFUSAL_BUSY:
 	default:
 		missed = true

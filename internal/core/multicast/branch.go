@@ -136,7 +136,7 @@ func (c *Caster) assign(e env.Env, s *multicastState, b *branch) {
 	if to.IsZero() && !retry {
 		switch {
 		case b.refused:
-			c.failBranch(s, b, "refused: too busy, or of an older version")
+			c.failBranch(s, b, "refused: too busy")
 		case s.msg.Question != nil && c.mayHaveMore(s, b):
 			c.failBranch(s, b, "no live node is known in this subtree")
 		}

@@ -73,8 +73,7 @@ func (c *Caster) onFinalAck(e env.Env, s *multicastState, b *branch, a *wire.Mul
 }
 
 // declines reports whether a child's acknowledgement a is a refusal of the multicast. The child is
-// overloaded, or runs an older version that does not support queries. Its subtree may then be given
-// to another node.
+// overloaded, and its subtree may be given to another node.
 func declines(a *wire.MulticastAck) bool {
 	return a.Reached == 0 && a.Failed > 0 && len(a.Unanswered) == 0
 }

@@ -69,7 +69,7 @@ func (c *Caster) repliesOf(s *multicastState, b *branch, a *wire.MulticastAck) (
 	left := a.Handled
 	for i, answer := range a.Answers {
 		prefix, digits := c.subtreeOf(s, b)
-		nodes := max(1, a.Handled/uint32(len(a.Answers))) // an estimate, if an older node omits the sources
+		nodes := max(1, a.Handled/uint32(len(a.Answers))) // an estimate, if the node omits the sources
 		if len(a.Sources) > 0 {
 			prefix, digits, nodes = wire.ID(a.Sources[i].Prefix), int(a.Sources[i].Digits), a.Sources[i].Nodes
 		} else if a.Reached == 1 {

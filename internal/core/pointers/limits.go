@@ -58,7 +58,7 @@ func (l *Limits) settings() []setting.Setting {
 }
 
 // defaultMemory returns 1.25 GiB, or more if PerNode or Bytes allow pointers that could take more.
-// The budget covers the defaults of earlier releases: 20 million objects in runs, or 500,000
+// The budget covers 20 million objects in runs, or 500,000
 // pointers with 256 MiB of records, even if each pointer is signed individually.
 func (l Limits) defaultMemory() int {
 	const minPointers, memoryPerPointer = 1 << 19, 1536

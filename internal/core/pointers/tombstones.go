@@ -13,8 +13,7 @@ import (
 // their limit, the oldest are deleted.
 
 // forTombstones returns the maximum load of other servers' tombstones. l must be as configured,
-// without defaults. The larger share of the default memory covers the 500,000 tombstones that
-// releases up to 0.4.0 keep, so that none ends earlier than there.
+// without defaults. The larger share of the default memory covers 500,000 tombstones.
 func (l Limits) forTombstones() load {
 	quarters := 1
 	if l.Memory == 0 {

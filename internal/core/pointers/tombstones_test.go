@@ -6,7 +6,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// By default, releases up to 0.4.0 keep 500,000 tombstones with 128 MiB of records.
+// The default limits keep 500,000 tombstones with 128 MiB of records.
 func TestDefaultMemoryCoversTombstones(t *testing.T) {
 	each := pointerLoad.plus(placeLoad, placesPerPointer).memory + resident(entryOverhead+sliceOverhead)
 	needed := 500_000*each + resident(128<<20)

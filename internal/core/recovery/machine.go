@@ -268,7 +268,6 @@ func (m *Machine) OnAsked(now mono.Time, id idspace.ID) {
 type Connection struct {
 	Outbound  bool
 	ByProgram bool // the program has dialed it
-	Replies   bool // the peer replies to a Hello; those of release 0.8.0 and earlier do not
 }
 
 // OnPeer reports a connected peer. It reports whether that has become a contact.
@@ -284,11 +283,11 @@ func (m *Machine) OnPeer(now mono.Time, id idspace.ID, conn Connection) bool {
 		return false
 	}
 	c := m.contacts.addVisitor(now, id, conn.ByProgram)
-	c.status, c.replies = Up, conn.Replies
+	c.status = Up
 	switch {
 	case isOpen && conn.Outbound:
 		c.usableAt = now
-	case m.joined && c.helloAt == 0 && (conn.Replies || !isOpen):
+	case m.joined && c.helloAt == 0:
 		c.usableAt = now.Add(HelloTimeout)
 	}
 	return true

@@ -28,7 +28,7 @@ var (
 	// ErrBroken means that the stream has ended while a message was in flight.
 	ErrBroken = errors.New("the message stream has ended")
 	// ErrExpired means that the server has not renewed the lease of a handler.
-	ErrExpired = errors.New("no sign of the handler for two minutes, which is the limit of release 0.3.0 and earlier")
+	ErrExpired = errors.New("no sign of the handler for two minutes")
 )
 
 // A Client is the sending end of a message stream. It is safe for concurrent use.

@@ -114,8 +114,8 @@ func TestRepliesInAnyOrderUpToTheLimit(t *testing.T) {
 	})
 }
 
-// A server of release 0.3.0 drops a reply after two minutes, and its pongs have no ID.
-func TestLongMessageToOlderServerExpires(t *testing.T) {
+// Pongs without an ID renew no lease.
+func TestLongMessageWithoutRenewalExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fixture{Client: NewClient(0)}
 		client, server := pipe()

@@ -72,7 +72,7 @@ func (c *Credentials) RenewCertificate(text string) error {
 }
 
 // bodyHello returns the hello of a direct stream. It includes this node's credentials only if the
-// server has some too, because older versions reject a hello of that size.
+// server has some too, because no other server checks them.
 func (c *Credentials) bodyHello(server idspace.ID, app string, guid idspace.ID) *wire.StreamHello {
 	hello := &wire.StreamHello{App: app, Guid: guid[:]}
 	own, theirs := c.selfRecord.Credentials(), records.CredentialsOf(c.book.Record(server))

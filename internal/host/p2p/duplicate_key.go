@@ -41,8 +41,7 @@ const (
 	raiseInterval = 12 * time.Second
 	// reopenTime is how long after a raise this node's own streams may supplant each other.
 	reopenTime = 2 * time.Second
-	// proofTTL is how long after a rival's record a supplanted link counts as its work. Older releases
-	// stop signing records after three raises.
+	// proofTTL is how long after a rival's record a supplanted link counts as its work.
 	proofTTL = 10 * time.Minute
 	// promptClaims is how many supplanted links per peer and proof cause raises without delay.
 	promptClaims = 4

@@ -80,7 +80,7 @@ func (r *reverser) dialOrReverse(ctx context.Context, p peer.ID) error {
 		return nil
 	}
 	if client := r.book.Record(id); client.GetClient() && !slices.ContainsFunc(r.book.Addrs(id), addrs.IsRelayed) {
-		return fmt.Errorf("it is behind a NAT and has no relay; it or its routers may run an older version: %w", err)
+		return fmt.Errorf("it is behind a NAT and has no relay: %w", err)
 	}
 	return err
 }

@@ -27,7 +27,7 @@ type Admission struct {
 }
 
 // Error codes with which a node resets the stream of a peer whose certificate is invalid. A missing
-// certificate is reported as network.StreamGated, which older versions also understand.
+// certificate is reported as network.StreamGated.
 const (
 	CodeExpired   network.StreamErrorCode = 0x7a04
 	CodeRevoked   network.StreamErrorCode = 0x7a05

@@ -249,7 +249,7 @@ func (d *Driver) SeedConditions() (all []health.Condition) {
 		case r.Unreached:
 			why := "no answer"
 			if r.Status == recovery.Up && !r.Missing {
-				why = "it responds, but has not joined; it may run release 0.5.0 or older"
+				why = "it responds, but has not joined"
 			}
 			missing = append(missing, fmt.Sprintf("seed %s: %s", nameOfSeed(r), why))
 		}

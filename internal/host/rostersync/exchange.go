@@ -15,7 +15,7 @@ import (
 
 // Errors of Transport.Open after which an exchange is not repeated.
 var (
-	ErrUnsupported = errors.New("it runs an older release, or does not know the overlay's signer")
+	ErrUnsupported = errors.New("it does not know the overlay's signer")
 	ErrCredentials = errors.New("the credentials do not match")
 )
 
@@ -126,13 +126,9 @@ func (k *Keeper) initiate(c conn, peer idspace.ID, b *batch, partial *partial) e
 	}
 	if verdict.Error == "" { // Otherwise the peer has withheld its roster.
 		k.catchUp.record(k.Roster(), peer, outcomeOf(theirs))
-	} else if verdict.Error == roster.ErrUnlisted.Error() && k.pass != nil && !theirs.ChecksPasses {
-		return errNoPasses
 	}
 	return verdict.Err()
 }
-
-const errNoPasses roster.Refusal = "it runs release 0.5.0, which admits no host of a stateless invitation: upgrade it"
 
 // Serve answers the exchange of a peer with valid credentials, which need not be admitted.
 func (k *Keeper) Serve(ctx context.Context, s io.ReadWriter, peer idspace.ID) error {

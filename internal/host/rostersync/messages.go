@@ -24,7 +24,7 @@ type Introduction struct {
 	InMemory     bool   `json:"in_memory,omitempty"`     // it certainly will
 	Signs        []byte `json:"signs,omitempty"`         // the envelope of its Signs statement, if it has the signer's key
 	Pass         []byte `json:"pass,omitempty"`          // if it has a stateless invitation
-	ChecksPasses bool   `json:"checks_passes,omitempty"` // false for release 0.5.0
+	ChecksPasses bool   `json:"checks_passes,omitempty"` // always set, because nodes of 0.10.0 read it
 }
 
 // A greeting is the first message in each direction.
@@ -32,7 +32,7 @@ type greeting struct {
 	Introduction
 	CatchingUp bool           `json:"catching_up,omitempty"`
 	Summary    roster.Summary `json:"summary,omitzero"`
-	// Restrictions is that digest of the sender's roster. Release 0.5.0 sends none.
+	// Restrictions is that digest of the sender's roster.
 	Restrictions uint64 `json:"restrictions,omitempty"`
 	Request      []byte `json:"request,omitempty"`
 }

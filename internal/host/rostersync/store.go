@@ -17,7 +17,7 @@ type Store interface {
 	fmt.Stringer
 	// Load returns fs.ErrNotExist if nothing has been saved.
 	Load() ([]byte, error)
-	// Save replaces the roster atomically, and makes older releases refuse the node's state.
+	// Save replaces the roster atomically, and raises the format version of the node's state.
 	Save([]byte) error
 }
 

@@ -22,8 +22,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
-// A pair is two hosts with a QUIC connection. Only host 0 has a monitor, as if host 1 ran an older
-// release. Handshakes suffer neither loss nor a low rate, which favors a replacement.
+// A pair is two hosts with a QUIC connection. Only host 0 has a monitor.
+// Handshakes suffer neither loss nor a low rate, which favors a replacement.
 type pair struct {
 	*p2ptest.Net
 	t       *testing.T

@@ -40,8 +40,7 @@ type Member struct {
 	Signer     bool       `json:"signer,omitempty"`
 	// Confirmed means that it runs, and has saved all removals that this node knows.
 	Confirmed bool `json:"confirmed"`
-	// Outdated means that it enforces no removal: it runs an older release, or does not know the
-	// signer.
+	// Outdated means that it enforces no removal, because it does not know the signer.
 	Outdated bool `json:"outdated,omitempty"`
 	// Stateless means that it is a pod or has no state directory, so a restart may change its
 	// identity.

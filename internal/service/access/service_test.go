@@ -26,7 +26,7 @@ var (
 	signerKey = rostersync.InvitationKey("the signer of this test")
 	asSigner  = access.Config{Name: "signer", Signer: rostersync.KeyID(signerKey), Key: func() (crypto.PrivKey, error) { return signerKey, nil }}
 	asMember  = access.Config{Name: "member", Signer: asSigner.Signer}
-	// asOutdated keeps no roster, like an older release.
+	// asOutdated keeps no roster.
 	asOutdated = access.Config{}
 )
 

@@ -25,7 +25,7 @@ var errBacklog = errors.New("too many messages are waiting for their predecessor
 // waits for all handlers. A handler that keeps pace with its sender needs less than that after the
 // longest outage that is repaired.
 func timeouts(h *wire.ServersHeader) (handler, backlog time.Duration) {
-	if h.TimeoutMs == 0 { // Release 0.8.0 does not say.
+	if h.TimeoutMs == 0 { // No sender should omit it, but that must not end every wait.
 		return GapTimeout, MaxSendTime / 2
 	}
 	return min(milliseconds(h.TimeoutMs), MaxSendTime), lifetime(h)

@@ -1,7 +1,6 @@
 package fanout
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -74,7 +73,7 @@ func (s *Service) keepCopy(from stream, m *wire.ServersMessage, h *wire.ServersH
 
 // hear records a message from the sender itself. The sender counts as silent after quiet.
 func (s *Service) hear(from stream, m *wire.ServersMessage, h *wire.ServersHeader, quiet time.Duration) {
-	sender := keyOf(from.sender, cmp.Or(uint64(m.Run), h.First)) // Release 0.8.0 names no run.
+	sender := keyOf(from.sender, uint64(m.Run))
 	s.heard.Add(sender, time.Now())
 	s.mu.Lock()
 	defer s.mu.Unlock()

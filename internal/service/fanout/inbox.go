@@ -78,7 +78,7 @@ const (
 
 const (
 	// dedupMargin is how long a message is remembered after its sender's last retransmission. It
-	// covers the time in transit, and the retransmissions of older releases.
+	// covers the time in transit.
 	dedupMargin = 2 * time.Minute
 	// maxRemembered is the number of messages in an inbox, at about 40 bytes each.
 	maxRemembered = 1 << 20

@@ -194,9 +194,6 @@ func (t *turn) await(ctx context.Context) (missed uint64, _ error) {
 	}
 	h, lost := t.header, t.before.minus(t.closed)
 	unknown := unpackSpans(h.Unknown)
-	if len(unknown) == 0 && t.before.has(h.First-1) { // Release 0.8.0, without a datastore.
-		unknown = between(0, h.First)
-	}
 	gap := slices.DeleteFunc(lost.minus(unknown), func(r span) bool { return r.lo < h.First && r.isJump() })
 	if t.restored {
 		gap = t.neverHandled(gap)

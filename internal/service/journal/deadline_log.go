@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// deadlinePages is the prefix of the log's values. Releases up to 0.4.0 ignore it.
+	// deadlinePages is the prefix of the log's values.
 	deadlinePages = "/deadlines/"
 	// deadlineSize is the size of an entry: a GUID and a deadline.
 	deadlineSize = idspace.Size + 4

@@ -16,8 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
-// The versions of the datastore layout. A journal stays at the first, which older releases can
-// read, until it gets a segment.
+// The versions of the datastore layout. A journal stays at the first until it gets a segment.
 const (
 	recordsFormat  = "1"
 	segmentsFormat = "2"

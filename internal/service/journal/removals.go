@@ -14,7 +14,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// removals is the prefix of the removals in progress. Releases up to 0.4.0 ignore it.
+// removals is the prefix of the removals in progress.
 const removals = "/removals/"
 
 // A Removal records the withdrawal of many objects in one value, instead of a record for each. If

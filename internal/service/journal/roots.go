@@ -9,7 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// rootHashes is the prefix of the segments' cached root hashes. Earlier releases ignore it.
+// rootHashes is the prefix of the segments' cached root hashes.
 const rootHashes = "/roots/"
 
 // LoadRoots sets the root hashes of the segments in records, for the given number of salts. It

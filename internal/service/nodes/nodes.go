@@ -141,8 +141,8 @@ func (s *Service) List(ctx context.Context, to overlay.Prefix, withPlaces bool, 
 	return slices.CompactFunc(list, func(a, b Info) bool { return a.ID == b.ID }), missing, nil
 }
 
-// queryMissing sends query to each missing part that is one node. Unlike a multicast, a unicast is
-// relayed by older releases too. It returns the replies, and the parts that are still missing.
+// queryMissing sends query to each missing part that is one node. A unicast may find a path that
+// the multicast has not. It returns the replies, and the parts that are still missing.
 func (s *Service) queryMissing(ctx context.Context, parts []*wire.Unanswered, query []byte) (found []Info, missing []*wire.Unanswered) {
 	replies := make([][]Info, len(parts))
 	missing = slices.Clone(parts)

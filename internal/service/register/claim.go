@@ -17,8 +17,8 @@ type claim struct {
 	Leader idspace.ID `json:"leader"` // zero if there is no leader
 	Fence  uint64     `json:"fence"`  // fencing token, incremented by each new leader
 	// Beat holds the leader's term in milliseconds in its high half, and in its low half a number that
-	// each renewal increments. The term has no field of its own because older releases reject unknown
-	// fields. Their own claims have a term of 0.
+	// each renewal increments. The term has no field of its own because parseClaim rejects unknown
+	// fields. A stored claim may have a term of 0.
 	Beat uint64 `json:"beat"`
 }
 

@@ -251,7 +251,7 @@ func (s *Service) logHolders() (live []idspace.ID, suspects int) {
 // exchangeLog calls LogStore.Exchange on another node.
 func (s *Service) exchangeLog(ctx context.Context, id idspace.ID, signed []byte) ([]byte, error) {
 	d, err := s.node.SendTo(ctx, id, voteLogApp, signed)
-	if errors.Is(err, overlay.ErrNoHandler) { // The node is of an older release.
+	if errors.Is(err, overlay.ErrNoHandler) { // The node has not registered its handlers yet.
 		return nil, nil
 	}
 	return d.Reply, err

@@ -39,8 +39,8 @@ func (s storedRoster) Save(b []byte) error {
 	return errors.Join(s.node.Store.Put(ctx, s.key(), b), s.node.Store.Sync(ctx, s.key()))
 }
 
-// rosterFormats are the formats of a datastore that has had a roster. Older releases would ignore a
-// new part, so an existing one gets a higher version.
+// rosterFormats are the formats of a datastore that has had a roster. The higher version is on
+// disk, so it must stay.
 func rosterFormats() formats.Parts {
 	parts := maps.Clone(storeFormats)
 	parts["neighbors"] = 2

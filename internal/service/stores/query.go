@@ -284,7 +284,7 @@ func (a *asker) query(ctx context.Context, r env.Replica, app string, questions 
 	l, err := hosted.Query(ctx, a.node, r, queryApp, request, func(reply []byte) (*wire.StoreList, error) {
 		return openReply(r.Record.GetPublicKey(), request, reply, len(questions))
 	})
-	if errors.Is(err, overlay.ErrNoHandler) { // It has restarted with an older release.
+	if errors.Is(err, overlay.ErrNoHandler) { // It has restarted, and has not registered its handlers yet.
 		return &wire.StoreList{Holders: slices.Repeat([]uint64{1}, len(questions))}, nil
 	}
 	return l, err

@@ -33,7 +33,7 @@ const (
 // their headers.
 //
 // It never decides what is published: the sets do. A missing, stale or damaged entry only costs
-// traffic, so nothing is synced, and earlier releases may ignore it.
+// traffic, so nothing is synced.
 type runCache struct {
 	node      *overlay.Node
 	current   func() []catalog.Contents // the core's runs

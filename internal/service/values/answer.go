@@ -33,12 +33,7 @@ func (s *Service) answerPut(ctx context.Context, at, by idspace.ID, m *wire.Valu
 			return new(wire.ValueReply), err
 		}
 	}
-	// Older releases do not mark their copies as exempt, but only a copy has an age.
-	o := Offer{Bytes: value, Put: putTime(m.AgeS), Version: plausible(m.Version), By: by, Limited: !m.Exempt && m.AgeS == 0}
-	if o.Limited && m.Version == 0 { // a new write by a release without versions
-		old, _ := s.store.peek(string(m.Key))
-		o.Version = nextVersion(old.Version)
-	}
+	o := Offer{Bytes: value, Put: putTime(m.AgeS), Version: plausible(m.Version), By: by, Limited: !m.Exempt}
 	v, err := s.accept(ctx, string(m.Key), o, arrival{at, m.Handover})
 	if err != nil || bytes.Equal(v.Bytes, value) {
 		return new(wire.ValueReply), err

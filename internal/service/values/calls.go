@@ -144,7 +144,7 @@ func (s *Service) call(ctx context.Context, op string, f func(context.Context) e
 	ctx, cancel := overlay.WithDefaultTimeout(ctx)
 	defer cancel()
 	if err := s.node.AdmitJoined(ctx); err != nil {
-		return &overlay.OpError{Op: op, Err: overlay.Indeterminate(err)} // Earlier releases reported these as ErrUnknown.
+		return &overlay.OpError{Op: op, Err: overlay.Indeterminate(err)}
 	}
 	defer s.node.Calls.End(s.node.Calls.Begin())
 	return s.callError(op, f(ctx))

@@ -17,7 +17,7 @@ import (
 // its roots before. Successors that are new themselves do not count.
 
 const (
-	// catchUpTime is how long a node counts as new. Older releases notice a new root only after 30 s.
+	// catchUpTime is how long a node counts as new.
 	catchUpTime = 45 * time.Second
 	// catchUpQuiet is how long a node remains new after it has received a value from before its
 	// start, and maxCatchUpTime bounds these extensions.

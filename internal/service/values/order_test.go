@@ -21,7 +21,7 @@ type unordered int
 func (unordered) Validate(string, []byte) error          { return nil }
 func (u unordered) Select(string, [][]byte) (int, error) { return int(u), nil }
 
-func TestTiesWithOtherClocksAndReleases(t *testing.T) {
+func TestTiesWithOtherClocks(t *testing.T) {
 	const key = "/kv/k"
 	for position := range unordered(2) {
 		n := loneNode(t)
@@ -45,15 +45,15 @@ func TestTiesWithOtherClocksAndReleases(t *testing.T) {
 		const lead = maxVersionLead - time.Microsecond // A coarse clock may not advance before the next put.
 		expect("clock ahead", "z", send("z", 0, uint64(time.Now().Add(lead).UnixMicro())))
 		expect("later put", "y", writer.Put(t.Context(), key, []byte("y")))
-		expect("copy from an old release", "y", send("z", 1, 0))
-		expect("put by an old release", "x", send("x", 0, 0))
-		expect("forged version", "x", send("z", 0, math.MaxUint64))
+		expect("copy of a value that was stored without a version", "y", send("z", 1, 0))
+		expect("put without a version", "y", send("x", 0, 0))
+		expect("forged version", "y", send("z", 0, math.MaxUint64))
 
 		n.Handle(valueApp, overlay.Handler{Deliver: func(context.Context, overlay.Inbound) ([]byte, error) {
 			return wire.Pack(&wire.ValueReply{Value: []byte("z"), AgeS: 1}), nil
 		}})
 		if err := writer.Put(t.Context(), key, []byte("w")); !errors.Is(err, overlay.ErrUnknown) {
-			t.Errorf("put at a root of an old release: %v", err)
+			t.Errorf("put at a root that keeps its value: %v", err)
 		}
 	}
 }

@@ -40,7 +40,7 @@ func (s *Service) put(ctx context.Context, key string, value []byte) error {
 	return err
 }
 
-var errKeptValue = fmt.Errorf("%w: a root keeps its value of equal rank, as release 0.3.0 and earlier do", ErrFewRoots)
+var errKeptValue = fmt.Errorf("%w: a root keeps its value of equal rank", ErrFewRoots)
 
 // putVersion sends v to all roots, and waits until enough of them have v or a later value of equal
 // rank. It returns the highest version of such a value, or 0.
@@ -206,7 +206,7 @@ func (s *Service) queryRoots(ctx context.Context, request *wire.ValueRequest) <-
 			if err == nil {
 				r.Value = valueOf(m)
 			}
-			if err == nil && m.Unsure { // Older releases give no reason.
+			if err == nil && m.Unsure {
 				r.doubt = cmp.Or(absence.Doubt(m.Doubt), absence.InTransit)
 			}
 			replies <- r

@@ -8,10 +8,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 	"gonum.org/v1/plot"
 	"gonum.org/v1/plot/plotter"
 	"gonum.org/v1/plot/vg/draw"
+
+	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
 
 // picture is one of the pictures on the page.
@@ -349,7 +350,7 @@ func joining(runs []*report.Report) ([]byte, error) {
 	frames := series{"frames", func(r *report.Report) float64 { return r.Joins.BytesMean / 1e3 }}
 	total := series{"with QUIC handshakes", func(r *report.Report) float64 { return (r.Joins.BytesMean + r.Joins.HandshakeBytesMean) / 1e3 }}
 	if slices.ContainsFunc(runs, func(r *report.Report) bool { return r.Joins.HandshakeBytesMean == 0 }) {
-		return bySize(runs, "kB per join", frames) // The reports of models and older releases lack the total.
+		return bySize(runs, "kB per join", frames) // The reports of models lack the total.
 	}
 	return bySize(runs, "kB per join", total, frames)
 }

@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"io"
 	"net/http"
-	"reflect"
 	"sync"
 	"time"
 
@@ -56,11 +55,9 @@ func (s *server) setExtraWork(d time.Duration) {
 }
 
 func (s *server) Deliver(ctx context.Context, m tapestry.Message) ([]byte, error) {
-	if missed := reflect.ValueOf(m).FieldByName("Missed"); missed.IsValid() { // Release 0.7.0 lacks it.
-		s.mu.Lock()
-		s.missed += int(missed.Uint())
-		s.mu.Unlock()
-	}
+	s.mu.Lock()
+	s.missed += int(m.Missed)
+	s.mu.Unlock()
 	return nil, s.serve(ctx, m.Payload)
 }
 

@@ -10,7 +10,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/http"
-	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -57,7 +56,6 @@ func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(c
 func play(t *testing.T, seed uint64) outcome {
 	rng := rand.New(rand.NewPCG(seed, 136))
 	h := &history{t: t, rng: rng, peers: pick(rng, "near", "near", "far", "slow"), scheme: pick(rng, "Basic", "Basic", "Bearer", "Bearer", "Private-Token")}
-	h.outcome.slowPeers = h.peers == "slow"
 	h.outcome.Times, h.outcome.Copies = map[string]timing{}, map[int]float64{}
 	h.origins = &origins{refusal: pick(rng, 401, 401, 404, 200), sent: map[string]int{}, seen: map[access]bool{}}
 	h.marked = h.scheme == "Basic" && (h.origins.refusal != 401 || rng.IntN(2) == 0)
@@ -141,9 +139,8 @@ func (h *history) startMirrors() {
 		}
 		seeds = append(seeds, *host.InfoFromHost(p))
 		cfg := mirror.Config{Node: node, Host: p, Folder: t.TempDir(), Transport: transport, Private: true, Origins: []string{company, public, "docker.io"}}
-		// Release 0.8.0 neither has nor needs the field.
-		if field := reflect.ValueOf(&cfg).Elem().FieldByName("PrivateOrigins"); field.IsValid() && h.marked {
-			field.Set(reflect.ValueOf([]string{company}))
+		if h.marked {
+			cfg.PrivateOrigins = []string{company}
 		}
 		m, err := mirror.New(cfg)
 		if err != nil {
@@ -306,7 +303,7 @@ func (h *history) installInOutage() {
 	var all []request
 	for _, f := range h.origins.files[ordinaryFiles:] {
 		q := h.plain(f)
-		q.mirror, q.form = 0, byPath // Release 0.8.0 is no proxy, and would have less to transfer.
+		q.mirror, q.form = 0, byPath
 		all = append(all, q)
 	}
 	before := h.send("installation", all...)

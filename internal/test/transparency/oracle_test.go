@@ -31,7 +31,6 @@ type outcome struct {
 
 	step, requests int
 	crashed        bool
-	slowPeers      bool
 }
 
 type timing struct {
@@ -196,8 +195,7 @@ func (h *history) checkCopies(q request, allServed bool) {
 	var copies float64
 	h.origins.update(func() { copies = float64(h.origins.sent[f.Path]) / float64(max(f.Size, 1)) })
 	h.t.Logf("the origin has sent %.1f copies of %s", copies, f.Path)
-	// Without a validator, each check takes a copy. Release 0.9.0 saved some by withholding a token,
-	// or by asking its peers first, during which clients gathered.
+	// Without a validator, each check takes a copy.
 	hasToken := f.Host == company && q.account != "" && q.scheme != "Basic"
 	needsCopies := f.Validator == "none" && (hasToken || !f.says("max-age=30"))
 	if allServed && !needsCopies && f.FirstByte < time.Second && f.Size > 0 { // A stale response would take no copy.

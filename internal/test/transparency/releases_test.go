@@ -73,7 +73,7 @@ func playReleases(t *testing.T, seed uint64) (all []outcome) {
 
 // compare describes what is clearly worse than with the releases, by a name that other runs share.
 func compare(current outcome, releases []outcome) map[string]string {
-	losses, slower := map[string]string{}, map[string]int{}
+	losses := map[string]string{}
 	for i, old := range releases {
 		for class, sum := range sumTimes(current, old) {
 			slack := time.Second + time.Duration(sum.count)*100*ms // A host learns an origin's habits once.
@@ -83,13 +83,7 @@ func compare(current outcome, releases []outcome) map[string]string {
 			if class == slowOrigin { // A release may have stopped waiting because an earlier client has failed.
 				slack += 3 * time.Second
 			}
-			if sum.current <= sum.old*3/2+slack {
-				continue
-			}
-			// Release 0.8.0 was quicker where it was wrong: it took a slow origin for down, and did not
-			// ask its peers for a small file. There, only a loss against all releases counts.
-			slower[class]++
-			if (class != slowOrigin && class != "request") || slower[class] == len(releases) {
+			if sum.current > sum.old*3/2+slack {
 				losses[fmt.Sprintf("%s, against release %d", class, i)] = fmt.Sprintf("%d took %v instead of %v", sum.count, sum.current, sum.old)
 			}
 		}
@@ -99,12 +93,7 @@ func compare(current outcome, releases []outcome) map[string]string {
 				before, now = before+n, now+copies
 			}
 		}
-		if now <= before*3/2+1 {
-			continue
-		}
-		// Since 0.9.0, a host turns to an origin that is much faster than its peer.
-		slower["copies"]++
-		if !current.slowPeers || slower["copies"] == len(releases) {
+		if now > before*3/2+1 {
 			losses[fmt.Sprintf("copies, against release %d", i)] = fmt.Sprintf("%v instead of %v", current.Copies, old.Copies)
 		}
 	}

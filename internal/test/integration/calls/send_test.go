@@ -95,12 +95,12 @@ func (b *busyObject) streamed() bool {
 func TestMessageStreamIsUsedOnlyIfBothEndsCan(t *testing.T) {
 	for name, c := range map[string]struct {
 		opts      []tapestry.Option
-		oldServer bool
+		noStreams bool
 		want      bool
 	}{
 		"default":    {want: true},
 		"client":     {opts: []tapestry.Option{tapestry.WithMode(tapestry.ModeClient)}, want: true},
-		"old server": {oldServer: true},
+		"no streams": {noStreams: true},
 		"signed":     {opts: []tapestry.Option{tapestry.WithSignedMessages()}},
 		"tracer":     {opts: []tapestry.Option{tapestry.WithTracer(tapestry.Tracer{})}},
 	} {
@@ -109,7 +109,7 @@ func TestMessageStreamIsUsedOnlyIfBothEndsCan(t *testing.T) {
 				b := newBusyObject(t)
 				server := b.addServer("near")
 				b.sender = b.Add("home", c.opts...)
-				if c.oldServer {
+				if c.noStreams {
 					b.Host(server).RemoveStreamHandler("/tapestry/" + tapestry.DefaultNetwork + "/session/1.0.0")
 				}
 				if got := b.streamed(); got != c.want {

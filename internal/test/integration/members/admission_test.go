@@ -68,7 +68,7 @@ func TestCertificateIsRequiredToJoin(t *testing.T) {
 		const year = 365 * 24 * time.Hour
 		a := newAuthority(t, 6)
 		nodes := append(a.overlay(year, year, year),
-			nodetest.New(t, a.hosts[3]), // no certificate, like a node of an older version
+			nodetest.New(t, a.hosts[3]), // no certificate
 			nodetest.New(t, a.hosts[4], a.admitted(a.certificate(4, time.Hour))),
 			nodetest.New(t, a.hosts[5], a.admitted(a.certificate(5, year))))
 		a.revoked.Store(6)
@@ -209,7 +209,7 @@ func TestCertificateGradualRollout(t *testing.T) {
 		nodes := []*tapestry.Node{
 			nodetest.New(t, a.hosts[0], tapestry.WithAdmission(nil, a.certificate(0, time.Hour), nil)),
 			nodetest.New(t, a.hosts[1], a.admitted(a.certificate(1, time.Hour))),
-			nodetest.New(t, a.hosts[2]), // no certificate, like a node of an older version
+			nodetest.New(t, a.hosts[2]), // no certificate
 		}
 		guid := tapestry.GUIDFromBytes([]byte("book"))
 		for i, n := range nodes {

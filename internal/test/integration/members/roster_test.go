@@ -35,7 +35,7 @@ var (
 	signerKey = rostersync.InvitationKey("the signer of this test")
 	asSigner  = access.Config{Signer: rostersync.KeyID(signerKey), Key: func() (crypto.PrivKey, error) { return signerKey, nil }}
 	asMember  = access.Config{Signer: asSigner.Signer}
-	// asOutdated ignores all removals, like an older release or a stolen host.
+	// asOutdated ignores all removals, like a stolen host.
 	asOutdated = access.Config{}
 )
 
