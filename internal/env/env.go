@@ -2,7 +2,7 @@
 //
 // Each state machine is single-threaded. Its inputs are messages from peers, its own timers, and
 // Local messages from the application, the host or another state machine of the same node
-// (local.go). All its effects go through the Env passed to it: it reads the time, sends messages,
+// (local*.go). All its effects go through the Env passed to it: it reads the time, sends messages,
 // sets timers, posts Local messages, passes a Delivery to the application (delivery.go) and emits
 // an Event to observers (event.go). Tests and the simulator can therefore run state machines
 // without a network.

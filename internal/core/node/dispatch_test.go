@@ -2,6 +2,7 @@ package node
 
 import (
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -18,7 +19,15 @@ func TestDispatchCoversLocalMessages(t *testing.T) {
 		return string(b)
 	}
 	dispatch := read("dispatch.go")
-	all := regexp.MustCompile(`(?m)^func \(\*(\w+)\) local\(\)`).FindAllStringSubmatch(read("../../env/local.go"), -1)
+	files, err := filepath.Glob("../../env/local*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var declarations strings.Builder
+	for _, name := range files {
+		declarations.WriteString(read(name))
+	}
+	all := regexp.MustCompile(`(?m)^func \(\*(\w+)\) local\(\)`).FindAllStringSubmatch(declarations.String(), -1)
 	for _, m := range all {
 		if n := strings.Count(dispatch, "case *env."+m[1]+":"); n != 1 {
 			t.Errorf("%s has %d cases", m[1], n)
