@@ -30,7 +30,7 @@ const roots = envtest.Roots
 //	cancel CALL
 //	reply KEY by=NODE [over=NODE] [n=NUMBER] [found=SERVER~30ms/…] [refused=no-route]
 //	      [bad=network|object|record|withdrawn|many|proof|batched] [names=NODE+…] [unsure]
-//	      [confirmed=INDEX]
+//	      [confirmed=INDEX] [salts]
 //	                              reply to the last request for KEY, or to request n
 //	lost KEY why=not-joined       the request could not be sent
 //	verdict NODE dead|unreachable|silent|rtt=20ms
@@ -41,6 +41,7 @@ const roots = envtest.Roots
 //	hold|withdraw OBJECT SERVER=10ms … [doors=2]
 //	                              store pointers or tombstones
 //	hop KEY=NODE … | all=NODE     set next hops
+//	connected                     all nodes have open connections, so iterative queries are direct
 //	rtt NODE=10ms …               set link RTTs
 //	down NODE=(KEY,nearer|farther[,left]) …
 //	                              neighbors die or leave
@@ -70,7 +71,7 @@ const roots = envtest.Roots
 //	advance 1s                    advance virtual time
 //
 // In reply, names lists the nodes closest to the key, and bad=batched is a valid replica from a
-// batch.
+// batch. With salts, the reply covers all keys of an iterative query, and otherwise only the first.
 func TestDataDriven(t *testing.T) {
 	setup := func(t *testing.T, _ string) *harness { return newHarness(t) }
 	envtest.RunFiles(t, "testdata/stories", setup, (*harness).run)
@@ -177,6 +178,8 @@ func (s *harness) run(t *testing.T, d *datadriven.TestData) string {
 		s.arrive(d)
 	case "hold", "withdraw":
 		s.hold(d)
+	case "connected":
+		s.Env.Connected = true
 	case "rtt":
 		for _, a := range d.CmdArgs {
 			s.links.rtts[s.Env.ID(a.Key)] = s.Duration(a.Vals[0])
@@ -288,6 +291,9 @@ func (s *harness) reply(d *datadriven.TestData) {
 	}
 	if index := envtest.Arg(d, "confirmed", ""); index != "" {
 		body.Confirmed = []*wire.ConfirmedReplica{{Index: uint32(s.Int(index))}}
+	}
+	if d.HasArg("salts") {
+		body.Salts = 1<<wire.MaxRoots - 1
 	}
 	body.Unsure = d.HasArg("unsure")
 	if server, since, ok := strings.Cut(envtest.Arg(d, "silent", ""), "~"); ok {

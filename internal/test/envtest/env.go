@@ -25,6 +25,9 @@ type Env struct {
 	ended  map[env.Call]int
 	lines  []string
 	calls  map[string]string // stable names for random call numbers
+
+	// Connected makes Conn report an open connection to every node.
+	Connected bool
 }
 
 type timer struct {
@@ -118,7 +121,12 @@ func (e *Env) SendDial(to idspace.ID, m wire.Message, _ env.Priority) {
 }
 
 // Conn implements env.World.
-func (e *Env) Conn(idspace.ID) env.Conn { return env.Conn{} }
+func (e *Env) Conn(idspace.ID) env.Conn {
+	if e.Connected {
+		return env.Conn{State: env.Open}
+	}
+	return env.Conn{}
+}
 
 // Congested implements env.World.
 func (e *Env) Congested() bool { return false }
