@@ -1,8 +1,8 @@
 package locate
 
 // fallbackIsReliable reports whether an iterative fallback lookup has started and its results can
-// replace the roots' replies. This requires that most responders listed other nodes to query. Malicious
-// nodes may list none, and the iterative lookup makes no progress among them.
+// replace the roots' replies. This requires that most responders listed other nodes to query.
+// Malicious nodes may list none, and the iterative lookup makes no progress among them.
 func (a *lookup) fallbackIsReliable() bool {
 	if a.fallback == nil {
 		return false

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
@@ -63,7 +64,9 @@ func (fakeTransport) Dial(_ context.Context, a multiaddr.Multiaddr, _ peer.ID) (
 	return fakeDialed{}, nil
 }
 
-func TestServerResponses(t *testing.T) {
+func TestServerResponses(t *testing.T) { synctest.Test(t, testServerResponses) }
+
+func testServerResponses(t *testing.T) {
 	srv := newServer(func() (host.Host, error) { return fakeHost{}, nil })
 	srv.mtu = func(multiaddr.Multiaddr) (int, error) { return 1280, nil }
 	probe := func() (tried []Tried, err error) {
@@ -85,7 +88,8 @@ func TestServerResponses(t *testing.T) {
 		return tried, err
 	}
 
-	want := []Tried{{Addr: openAddr}, {Addr: closedAddr, Failure: "timeout", MTU: 1280}}
+	// The requester's address is not public, so another one is tried, but its error is withheld.
+	want := []Tried{{Addr: openAddr}, {Addr: closedAddr, Failure: "timeout", MTU: 1280}, {Addr: foreignAddr, Failure: "unreachable"}}
 	if got, err := probe(); err != nil || !slices.Equal(got, want) {
 		t.Errorf("idle server: %+v, %v; want %+v", got, err, want)
 	}
