@@ -8,11 +8,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 )
 
-// The codes with which a node refuses a session stream.
-const (
-	CodeNoHandler = p2p.BodyNoHandler
-	CodeNotServed = p2p.BodyNotServed
-)
+// CodeNoHandler is the code with which a node refuses a session stream.
+const CodeNoHandler = p2p.BodyNoHandler
 
 // DescribeSession returns the properties of a session stream.
 func DescribeSession(s network.Stream) p2p.SessionInfo { return p2p.DescribeSession(s) }

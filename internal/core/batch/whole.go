@@ -19,19 +19,6 @@ func BuildWhole(space idspace.Space, guids []idspace.ID) (*CompactList, error) {
 	return buildWhole(salted(space, 1), 0, wire.PackIDs(guids))
 }
 
-// OpenWhole decodes a packed list, and verifies that it is the whole list of the given header. The
-// caller must have verified the header's signature.
-func OpenWhole(space idspace.Space, header *wire.BatchRecord, packed []byte) (*CompactList, error) {
-	p, err := Open(space, header, [][]byte{packed})
-	if err != nil {
-		return nil, err
-	}
-	if !p.lists[0].whole() {
-		return nil, errors.New("list omits objects of its batch")
-	}
-	return p.Compact()[0], nil
-}
-
 // Root returns the root hash of the list's trie.
 func (r *CompactList) Root() [idspace.Size]byte { return r.hash(span{0, r.items}) }
 

@@ -25,7 +25,6 @@ func TestWholeListRoundTrips(t *testing.T) {
 		header := &wire.BatchRecord{Count: uint32(n), Roots: root[:]}
 		persisted := built.AppendWhole(nil)
 		for name, open := range map[string]func() (*batch.CompactList, error){
-			"sent":      func() (*batch.CompactList, error) { return batch.OpenWhole(idspace.Hex, header, built.Packed()) },
 			"persisted": func() (*batch.CompactList, error) { return batch.RestoreWhole(idspace.Hex, persisted) },
 			"other threshold": func() (*batch.CompactList, error) {
 				return batch.RestoreWhole(idspace.Hex, append([]byte{99}, persisted[1:]...))
@@ -40,9 +39,6 @@ func TestWholeListRoundTrips(t *testing.T) {
 					t.Fatalf("%d objects, %s: object %d: %v", n, name, i, err)
 				}
 			}
-		}
-		if _, err := batch.OpenWhole(idspace.Hex, header, built.Prove([]int32{0})); err == nil {
-			t.Errorf("%d objects: a partial list passes as whole", n)
 		}
 		if _, err := batch.RestoreWhole(idspace.Hex, persisted[:len(persisted)-1]); err == nil {
 			t.Errorf("%d objects: a truncated list is restored", n)
