@@ -268,6 +268,7 @@ func (m *Machine) OnAsked(now mono.Time, id idspace.ID) {
 type Connection struct {
 	Outbound  bool
 	ByProgram bool // the program has dialed it
+	Replies   bool // the peer serves Hellos; no reply is awaited from one that does not
 }
 
 // OnPeer reports a connected peer. It reports whether that has become a contact.
@@ -283,11 +284,11 @@ func (m *Machine) OnPeer(now mono.Time, id idspace.ID, conn Connection) bool {
 		return false
 	}
 	c := m.contacts.addVisitor(now, id, conn.ByProgram)
-	c.status = Up
+	c.status, c.replies = Up, conn.Replies
 	switch {
 	case isOpen && conn.Outbound:
 		c.usableAt = now
-	case m.joined && c.helloAt == 0:
+	case m.joined && c.helloAt == 0 && (conn.Replies || !isOpen):
 		c.usableAt = now.Add(HelloTimeout)
 	}
 	return true

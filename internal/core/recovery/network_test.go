@@ -242,10 +242,10 @@ func (n *network) introduce(from, to *computer) {
 	from.given[to.host.ID()], to.given[from.host.ID()] = addressesOf(to.addrs...), addressesOf(from.addrs...)
 	from.met = append(from.met, to.host)
 	from.host.Recover(func(m *recovery.Machine, now mono.Time) {
-		m.OnPeer(now, to.host.ID(), recovery.Connection{Outbound: true, ByProgram: true})
+		m.OnPeer(now, to.host.ID(), recovery.Connection{Outbound: true, ByProgram: true, Replies: true})
 	})
 	to.host.Recover(func(m *recovery.Machine, now mono.Time) {
-		m.OnPeer(now, from.host.ID(), recovery.Connection{})
+		m.OnPeer(now, from.host.ID(), recovery.Connection{Replies: true})
 	})
 }
 

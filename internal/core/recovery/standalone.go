@@ -43,6 +43,7 @@ type meetings struct {
 type visit struct {
 	chosen   bool      // the program has dialed it, or the node joins through it
 	outsider bool      // it has been one; see isOutsider
+	replies  bool      // see Connection.Replies
 	helloAt  mono.Time // when the node sent it a hello, or 0
 }
 
@@ -168,7 +169,7 @@ func (j *joiner) pollVisitors() {
 		default:
 			j.do(Tell{&env.Stranger{Peer: c.id}})
 			// A peer that has the secret replies to a hello, or asks to join.
-			ignoresHello := c.helloAt != 0 && j.now.Sub(c.helloAt) >= HelloTimeout
+			ignoresHello := c.replies && c.helloAt != 0 && j.now.Sub(c.helloAt) >= HelloTimeout
 			j.endVisit(c, isOutsider && !(ignoresHello && j.cfg.Private && !j.peers.Admitted(c.id)))
 		}
 	}

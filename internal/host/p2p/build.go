@@ -198,7 +198,7 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 	n.Credentials = new(Credentials) // assemble fills it in.
 	n.record = &ownRecord{self: n.selfRecord, saved: n.saved, traversal: n.traversal, mailbox: n.mailbox, jobs: n.jobs}
 	n.Recovery = rejoin.New(rejoin.Config{
-		Machine: machine, Source: n.cfg.Seeds, Host: n.host, Protocol: n.linkProtocol,
+		Machine: machine, Source: n.cfg.Seeds, Host: n.host, Protocol: n.linkProtocol, Hello: helloProtocol(n.cfg.Network),
 		Core:   recoveryCore{mailbox: n.mailbox, calls: n.calls, jobs: n.jobs, record: n.record},
 		Dialer: recoveryDialer{conns: n.conns, mailbox: n.mailbox, credentials: n.Credentials}, Traversal: n.traversal,
 		Book: n.book, IsMember: n.gate.isMember, IsRemoved: n.cfg.Roster.IsShutOut, Saved: n.SavedNeighbors, Surroundings: surroundings,

@@ -92,6 +92,7 @@ type Config struct {
 
 	Host         nodehost.Host
 	Protocol     protocol.ID // of links
+	Hello        protocol.ID
 	Core         Core
 	Dialer       Dialer
 	Traversal    *nat.Traversal

@@ -115,7 +115,7 @@ func (d *Driver) Identified(c network.Conn) {
 		return
 	}
 	d.cfg.Surroundings.stale.Notify()
-	conn := recovery.Connection{Outbound: c.Stat().Direction == network.DirOutbound}
+	conn := recovery.Connection{Outbound: c.Stat().Direction == network.DirOutbound, Replies: d.cfg.Host.Serves(p, d.cfg.Hello)}
 	conn.ByProgram = conn.Outbound && d.cfg.Host.DialedByProgram(p)
 	d.report(func(m *recovery.Machine, now mono.Time) {
 		if d.watchPeers && conn.ByProgram && m.OnDialed(records.IDOf(p)) {
