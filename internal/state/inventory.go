@@ -170,7 +170,7 @@ func (v *Inventory) Restore() (names []string, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	missing := v.refresh()
-	for _, name := range copiedFiles { // The formats come first, so that no older release misreads the rest.
+	for _, name := range copiedFiles {
 		if c, ok := missing[name]; ok {
 			if err := writeFile(filepath.Join(v.dir, name), c.data); err != nil {
 				return names, err

@@ -18,12 +18,10 @@ import (
 type handOvers struct {
 	store        *pointers.Store
 	tables       *surrogate.Tables
-	peers        Peers
 	timers       *timers
 	holders      *holders
 	outbox       *outbox
 	mover        *mover
-	catalogs     *catalogs
 	repeatOffers func(to idspace.ID)
 	runsAreBusy  func(to idspace.ID) bool
 

@@ -266,18 +266,6 @@ func TestDepositsAreStoredInChunks(t *testing.T) {
 	f.want("pointers", f.store.Len(), len(guids))
 }
 
-func TestCatalogsRejectEarlierSession(t *testing.T) {
-	f := newFixture(t)
-	cs := &catalogs{space: idspace.Hex, network: envtest.Network, store: f.store, held: make(map[idspace.ID]*heldCatalog)}
-	begin := func(session uint64) error {
-		_, err := cs.beginUpdate(f, f.peer, &wire.CatalogUpdate{Server: envtest.Node("peer", 1), Session: session, First: true})
-		return err
-	}
-	f.want("first session", begin(1), nil)
-	f.want("second session", begin(2), nil)
-	f.want("first session again", begin(1), ErrUnknownSession)
-}
-
 func TestRunStatesDoNotWakeDeletedRun(t *testing.T) {
 	f := newFixture(t)
 	rs, st := f.storeRun()
@@ -371,25 +359,6 @@ func TestPullsVerifyWholeRunInChunks(t *testing.T) {
 			f.want("pulls", len(ps.receipts.to(st.Server.ID).Pulls), 1)
 		})
 	}
-}
-
-func TestExpanderWaitsForCapacity(t *testing.T) {
-	f := newFixture(t)
-	rs, st := f.storeRun()
-	list, err := batch.BuildWhole(idspace.Hex, []idspace.ID{f.ID("x"), f.ID("y")})
-	f.want("error", err, nil)
-	f.store.RunTable.AddSlice(st.Run, pointers.Slice{List: list, Keys: keyrange.All}, st.Server.ID)
-	st.salts[0].expansion = &expansion{extent: extent{current: keyrange.All}, stale: true}
-	deposited := 0
-	ex := &expander{
-		store: f.store, states: rs, inFlight: maxExpanding, releaseAck: new(acks).release,
-		deposit: func(_ env.Env, _ pointers.Deposit, items []int32, _ *owedAck, _ *bundle) { deposited += len(items) },
-	}
-	ex.expand(f, st, 0)
-	f.want("pointers at the limit", deposited, 0)
-	ex.inFlight--
-	ex.expand(f, st, 0)
-	f.want("pointers", deposited, 2)
 }
 
 func TestRunsDropUnlistedSourceAfterDelay(t *testing.T) {

@@ -16,25 +16,22 @@ import (
 // Invariant: messages and table changes only record the change, and wake the run. reconcile then
 // derives everything else from the run's state.
 type runs struct {
-	self        idspace.ID
-	space       idspace.Space
-	runTable    *pointers.RunTable
-	tables      *surrogate.Tables
-	peers       Peers
-	isolated    func() bool // may be nil
-	trusting    bool
-	timers      *timers
-	mover       *mover
-	servers     *servers
-	full        *fullBranches
-	states      *runStates
-	receipts    *receipts
-	offers      *offers
-	pulls       *pulls
-	expander    *expander
-	responds    func(peer idspace.ID) bool
-	armToken    func(env.Env)
-	dropCatalog func(e env.Env, server idspace.ID)
+	self     idspace.ID
+	space    idspace.Space
+	runTable *pointers.RunTable
+	tables   *surrogate.Tables
+	isolated func() bool // may be nil
+	trusting bool
+	timers   *timers
+	mover    *mover
+	servers  *servers
+	full     *fullBranches
+	states   *runStates
+	receipts *receipts
+	offers   *offers
+	pulls    *pulls
+	responds func(peer idspace.ID) bool
+	armToken func(env.Env)
 
 	publisher RunPublisher // needed only for own runs
 }
@@ -79,7 +76,6 @@ func (rn *runs) reconcile(e env.Env, st *runState) {
 			rn.offers.supply(st, o)
 			rn.offers.poll(e, st, o)
 		}
-		rn.expander.expand(e, st, salt)
 		p := rn.progress(e, st, salt)
 		st.Progress[salt], st.salts[salt].moving = p, p.Missing.Minus(p.Refused)
 	}
@@ -117,6 +113,5 @@ func (rn *runs) expireSources(e env.Env, st *runState) {
 func (rn *runs) busy(to idspace.ID) bool {
 	r, at := rn.runTable.Next()
 	woken := r != nil && at < 0
-	expanding := rn.expander.inFlight > 0 && !understandsRuns(rn.peers, to)
-	return woken || expanding || rn.offers.busy(to)
+	return woken || rn.offers.busy(to)
 }

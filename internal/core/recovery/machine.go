@@ -268,7 +268,7 @@ func (m *Machine) OnAsked(now mono.Time, id idspace.ID) {
 type Connection struct {
 	Outbound  bool
 	ByProgram bool // the program has dialed it
-	Replies   bool // the peer replies to a Hello; those of release 0.8.0 and earlier do not
+	Replies   bool // the peer serves Hellos; no reply is awaited from one that does not
 }
 
 // OnPeer reports a connected peer. It reports whether that has become a contact.

@@ -40,16 +40,13 @@ type Member struct {
 	Signer     bool       `json:"signer,omitempty"`
 	// Confirmed means that it runs, and has saved all removals that this node knows.
 	Confirmed bool `json:"confirmed"`
-	// Outdated means that it enforces no removal: it runs an older release, or does not know the
-	// signer.
+	// Outdated means that it enforces no removal, because it does not know the signer.
 	Outdated bool `json:"outdated,omitempty"`
 	// Stateless means that it is a pod or has no state directory, so a restart may change its
 	// identity.
 	Stateless bool `json:"stateless,omitempty"`
 	// Unlisted means that it is admitted only while its stateless invitation is valid.
 	Unlisted bool `json:"unlisted,omitempty"`
-	// RefusesUnlisted means that it runs release 0.5.0, which does not communicate with such hosts.
-	RefusesUnlisted bool `json:"refuses_unlisted,omitempty"`
 	// Hearsay means that Joined comes from other hosts, as does the whole entry if the host is off.
 	Hearsay bool `json:"hearsay,omitempty"`
 }

@@ -202,7 +202,6 @@ func (c *census) addRunning(n *runningNode) {
 		m.Stateless = n.report.Stateless
 		m.Outdated = !slices.ContainsFunc(n.report.Trusted, func(key idspace.ID) bool { return slices.Contains(c.trusted, key) })
 		m.Confirmed = !m.Outdated && n.report.Restrictions == c.restrictions
-		m.RefusesUnlisted = !m.Outdated && !n.report.ChecksPasses
 	}
 }
 

@@ -68,7 +68,7 @@ func checksum(b []byte) []byte {
 }
 
 // Fingerprint identifies the token without revealing it. It covers only the fields that all
-// releases know, so that a used token is still recognized after an upgrade or a downgrade.
+// releases know, so that a used token is still recognized after an upgrade.
 func (t Token) Fingerprint() string {
 	sum := sha256.Sum256([]byte(Token{Network: t.Network, Secrets: t.Secrets, Seeds: t.Seeds}.Encode()))
 	return hex.EncodeToString(sum[:8])

@@ -31,7 +31,7 @@ func imports(t *Tree) (found []Finding) {
 }
 
 // releasedCommandPackages lists the packages under cmd/tapestry that a release has made importable.
-var releasedCommandPackages = []string{"config", "content", "control", "daemon", "demo", "disk", "doctor", "forward", "kubo", "live", "pullers"}
+var releasedCommandPackages = []string{"config", "content", "control", "daemon", "demo", "doctor", "forward", "kubo", "live", "pullers"}
 
 // commandPackages checks that cmd/tapestry gains no importable package, whose exported names would
 // have to stay compatible.
