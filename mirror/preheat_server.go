@@ -18,6 +18,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/preheat"
 )
 
@@ -59,7 +60,7 @@ type refusal string
 func (r refusal) Error() string { return string(r) }
 
 // DeclinePreheat makes a node without a mirror report that fact to [Mirror.Preheat]. Otherwise a
-// node that handles [Claims] is taken for an older release.
+// node that handles [Claims] is reported as [PreheatUnsupported].
 func DeclinePreheat(node *tapestry.Node) {
 	node.HandleMerge(preheatApp, resultMerger{})
 	node.Handle(preheatApp, tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) {
@@ -181,7 +182,7 @@ func (s *preheatServer) busy() bool {
 func (s *preheatServer) start(id string, j *preheatJob) (PreheatResult, error) {
 	lease := time.NewTimer(preheatLease)
 	started := s.m.group.Go(func() {
-		ctx, cancel := context.WithCancel(s.m.group.Context())
+		ctx, cancel := context.WithCancel(origin.AsRemote(s.m.group.Context()))
 		var run sync.WaitGroup
 		run.Go(func() {
 			j.run(ctx, "; the caller's credentials are not sent to other nodes: give this node its own with --mirror-credentials")

@@ -2,7 +2,7 @@
 
 // Package transparency checks that whatever works without the package cache works with it. It sends
 // each request of a random history twice, to the origin and through a mirror, and compares the
-// results. It uses only released names, so that it also builds in the trees of releases.
+// results. It uses only released names, so that it also builds in the tree of the latest release.
 package transparency
 
 import (
@@ -10,7 +10,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/http"
-	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -39,7 +38,7 @@ type history struct {
 	rng     *rand.Rand
 	peers   string // near, far or slow
 	scheme  string // of the credentials
-	marked  bool   // company is a private origin, as the guide demands for passwords
+	marked  bool   // company is a private origin, as the guide demands if it does not ask for passwords
 	origins *origins
 	direct  *listener
 	net     *p2ptest.Net
@@ -57,12 +56,12 @@ func pick[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(c
 func play(t *testing.T, seed uint64) outcome {
 	rng := rand.New(rand.NewPCG(seed, 136))
 	h := &history{t: t, rng: rng, peers: pick(rng, "near", "near", "far", "slow"), scheme: pick(rng, "Basic", "Basic", "Bearer", "Bearer", "Private-Token")}
-	h.outcome.slowPeers = h.peers == "slow"
 	h.outcome.Times, h.outcome.Copies = map[string]timing{}, map[int]float64{}
 	h.origins = &origins{refusal: pick(rng, 401, 401, 404, 200), sent: map[string]int{}, seen: map[access]bool{}}
 	h.marked = h.scheme == "Basic" && (h.origins.refusal != 401 || rng.IntN(2) == 0)
 	t.Logf("peers are %s; %s credentials; anonymous clients get %d; marked: %t", h.peers, h.scheme, h.origins.refusal, h.marked)
 	h.drawFiles()
+	h.origins.indexes = drawIndexes(rand.New(rand.NewPCG(seed, 148)))
 	h.startMirrors()
 	events := []func(){
 		h.one, h.one, h.one, h.repeat, h.repeat, h.crowd, h.customers, h.rollOut, h.rollOut, h.change, h.change,
@@ -79,6 +78,9 @@ func play(t *testing.T, seed uint64) outcome {
 			h.mirrors = h.mirrors[:hosts-1]
 		}
 		pick(rng, events...)()
+	}
+	for range 3 {
+		h.installWithPip()
 	}
 	h.checkCredentials()
 	return h.outcome
@@ -132,6 +134,16 @@ func (h *history) startMirrors() {
 	transport := &http.Transport{DialContext: h.origins.dialer(serve(t, h.origins.handler(true))), DisableCompression: true}
 	transport.DialTLSContext = transport.DialContext
 	t.Cleanup(transport.CloseIdleConnections)
+	var marked []string
+	if h.marked {
+		marked = append(marked, company)
+	}
+	for _, x := range h.origins.indexes {
+		t.Logf("%+v", *x)
+		if x.Marked {
+			marked = append(marked, x.host())
+		}
+	}
 	var seeds []peer.AddrInfo
 	for i := range hosts {
 		p := h.net.Host(tapestry.HostOptions(tapestry.DefaultMaxLinks))
@@ -140,11 +152,8 @@ func (h *history) startMirrors() {
 			t.Fatal(err)
 		}
 		seeds = append(seeds, *host.InfoFromHost(p))
-		cfg := mirror.Config{Node: node, Host: p, Folder: t.TempDir(), Transport: transport, Private: true, Origins: []string{company, public, "docker.io"}}
-		// Release 0.8.0 neither has nor needs the field.
-		if field := reflect.ValueOf(&cfg).Elem().FieldByName("PrivateOrigins"); field.IsValid() && h.marked {
-			field.Set(reflect.ValueOf([]string{company}))
-		}
+		cfg := mirror.Config{Node: node, Host: p, Folder: t.TempDir(), Transport: transport, Private: true, Origins: []string{company, public, "docker.io", "*" + indexDomain}}
+		cfg.PrivateOrigins = marked
 		m, err := mirror.New(cfg)
 		if err != nil {
 			t.Fatal(err)
@@ -306,7 +315,7 @@ func (h *history) installInOutage() {
 	var all []request
 	for _, f := range h.origins.files[ordinaryFiles:] {
 		q := h.plain(f)
-		q.mirror, q.form = 0, byPath // Release 0.8.0 is no proxy, and would have less to transfer.
+		q.mirror, q.form = 0, byPath
 		all = append(all, q)
 	}
 	before := h.send("installation", all...)

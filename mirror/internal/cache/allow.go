@@ -8,14 +8,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
-// ErrNotAllowed reports that Blob.Allow has rejected the local copy.
-var ErrNotAllowed = errors.New("the local copy may not be used for this request")
+// errNotAllowed reports that Blob.Allow has rejected the local copy.
+var errNotAllowed = errors.New("the local copy may not be used for this request")
 
 // A Copy describes bytes of a blob that do not come from its origin.
 type Copy struct {
 	Peer, Shared bool  // if neither, the copy is in the cache's own store
 	Partial      bool  // local and incomplete
-	Released     bool  // on a peer that speaks only the protocol of release 0.2.0
 	Size         int64 // as the holder claims; 0 if unknown
 	// Record returns a record of the peer (Config.Records). It is nil for a local copy.
 	Record func(ctx context.Context, kind string) ([]byte, error)
@@ -46,7 +45,7 @@ func (dl *downloader) allowLocal(ctx context.Context, b Blob, file *blobs.Reader
 			file.Close()
 		}
 	}
-	return nil, ErrNotAllowed
+	return nil, errNotAllowed
 }
 
 // allowUnfinished reports whether a download for b may continue an interrupted one, if any.

@@ -67,8 +67,8 @@ type Result struct {
 	Credential origin.Credential
 	// Stale means that the response is a stored one.
 	Stale bool
-	// legacy means that a release without provenance stored it.
-	legacy bool
+	// migrated means that release 0.2.0, which kept no provenance, stored it (migrate_cache.go).
+	migrated bool
 	// public is when an anonymous request has had the same result, if Credential is not anonymous.
 	public      time.Time
 	classifying <-chan struct{} // closed when public can be set; may be nil
@@ -78,7 +78,7 @@ func (r Result) success() bool { return r.Status < http.StatusBadRequest }
 
 // Consent returns the origin's consent that r implies.
 func (r Result) Consent() Consent {
-	return Consent{Credential: r.Credential, Time: r.Time, stale: r.Stale, legacy: r.legacy, public: r.public}
+	return Consent{Credential: r.Credential, Time: r.Time, stale: r.Stale, migrated: r.migrated, public: r.public}
 }
 
 // ErrStored marks an *origin.Error that is a stored response.
@@ -114,7 +114,7 @@ func (g *Gate) resolve(ctx context.Context, q Query) (Result, error) {
 		stored, found = g.recall(ctx, q)
 		return found || g.needsLogin(ctx, q.Access)
 	}
-	staleAfter := grace
+	staleAfter := g.staleAfter(q.Access)
 	if g.stale.Has(q.series()) {
 		staleAfter = 0
 	}
@@ -136,7 +136,7 @@ func (g *Gate) resolve(ctx context.Context, q Query) (Result, error) {
 	case q.Series != "" && staleAfter > 0 && err == nil:
 		g.stale.Put(q.series(), struct{}{})
 	}
-	g.reportStale(q, stored, cmp.Or(err, errSlow))
+	g.reportStale(q, stored, cmp.Or(err, origin.ErrTimeout))
 	if !stored.success() {
 		return Result{}, fmt.Errorf("%w: %w", ErrStored, &origin.Error{Status: stored.Status, Header: stored.Header, Text: stored.Body})
 	}
@@ -146,8 +146,6 @@ func (g *Gate) resolve(ctx context.Context, q Query) (Result, error) {
 func (q Query) series() seriesKey {
 	return seriesKey{clientKey{q.Scope, q.Client.Fingerprint()}, q.Series}
 }
-
-var errSlow = fmt.Errorf("no response within %v", grace)
 
 func (g *Gate) reportStale(q Query, r Result, cause error) {
 	g.cfg.Stale(q.Host)
