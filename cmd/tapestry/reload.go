@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -33,11 +34,12 @@ the callers and replicas that the valid service entries exclude.
 
 A start or reload fails if it lacks a restriction of the last run. --confirm-access drops that
 restriction, and also works while the daemon is stopped.`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			if q.ConfirmAccess && len(args) == 1 {
-				q.Restriction, args = args[0], nil
+		Args: func(_ *cobra.Command, args []string) error {
+			q.Restriction = strings.Join(args, " ")
+			if len(args) > 0 && !q.ConfirmAccess {
+				return fmt.Errorf("--confirm-access is missing: it is required to drop the restriction %q", q.Restriction)
 			}
-			return cobra.NoArgs(cmd, args)
+			return nil
 		},
 		RunE: c.withClient(reloadTimeout, func(cmd *cobra.Command, client *control.Client, _ []string) error {
 			a, err := client.Reload(cmd.Context(), q)
