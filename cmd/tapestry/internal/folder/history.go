@@ -3,6 +3,7 @@ package folder
 import (
 	"path"
 	"slices"
+	"strings"
 )
 
 // A history is the entries that restores of one folder have written, in canonical order. A path may
@@ -67,8 +68,10 @@ func (h history) recurrence(entries []*Entry) (files, recurring int) {
 }
 
 // sharesAny reports whether a non-empty file of h recurs in entries, or a link or non-empty file of
-// entries takes the place of something in h. Directories and empty files prove no relation.
+// entries takes the place of something in h. Directories, empty files and incidental names prove
+// no relation.
 func (h history) sharesAny(entries []*Entry) bool {
+	entries = slices.DeleteFunc(slices.Clone(entries), func(e *Entry) bool { return isIncidental(e.Path) })
 	wasFile := func(p string) bool {
 		former, _ := h.at(p)
 		return len(former) > 0
@@ -81,6 +84,12 @@ func (h history) sharesAny(entries []*Entry) bool {
 	}
 	_, recurring := h.recurrence(entries)
 	return recurring > 0
+}
+
+// isIncidental reports whether unrelated folders often have the path p.
+func isIncidental(p string) bool {
+	_, name := split(p)
+	return isHidden(p) || strings.EqualFold(name, "Thumbs.db") || strings.EqualFold(name, "desktop.ini")
 }
 
 // without splits off the entries at or below the excluded paths. Their parent directories stay.

@@ -142,7 +142,7 @@ func TestRandomFoldersInOneDirectory(t *testing.T) {
 }
 
 func TestUpdateToUnrelatedVersionNeedsDelete(t *testing.T) {
-	photos := []string{"d/1", "one", "d/2", "two", ".keep", ""}
+	photos := []string{"d/1", "one", "d/2", "two", ".keep", "", ".DS_Store", "a", ".git/HEAD", "b", "d/Thumbs.db", "c", "Desktop.ini", "d"}
 	for name, c := range map[string]struct {
 		next    []string
 		related bool
@@ -151,6 +151,8 @@ func TestUpdateToUnrelatedVersionNeedsDelete(t *testing.T) {
 		"no files":           {},
 		"same directory":     {next: []string{"d/3", "three"}},
 		"same empty file":    {next: []string{"text", "3", ".keep", ""}},
+		"incidental paths":   {next: []string{"text", "3", ".DS_Store", "w", ".git/HEAD", "x", "d/Thumbs.db", "y", "Desktop.ini", "z"}},
+		"incidental content": {next: []string{"text", "3", ".DS_Store", "a", ".git/HEAD", "b", "d/Thumbs.db", "c", "Desktop.ini", "d"}},
 		"one path recurs":    {[]string{"d/1", "new"}, true},
 		"a new type":         {[]string{"d", "->e", "e/1", "new"}, true},
 		"one content recurs": {[]string{"renamed", "one"}, true},
@@ -168,6 +170,20 @@ func TestUpdateToUnrelatedVersionNeedsDelete(t *testing.T) {
 				}
 				r.Delete = true
 			}
+			r.get(next)
+			wantTree(t, r.dir, dump(t, next))
+		})
+	}
+}
+
+func TestUpdateWithLittleInCommon(t *testing.T) {
+	for name, versions := range map[string][2][]string{
+		"renamed by a build": {{"index.html", "1", "a1.js", "2", "b1.js", "3"}, {"index.html", "4", "a2.js", "5", "b2.js", "6"}},
+		"only hidden files":  {{".bashrc", "1", ".vimrc", "2", ".config/old", "3"}, {".bashrc", "4", ".vimrc", "2"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newReplica(t, build(t, versions[0]...))
+			next := build(t, versions[1]...)
 			r.get(next)
 			wantTree(t, r.dir, dump(t, next))
 		})
