@@ -109,10 +109,8 @@ func (g *getCommand) run(name string) (err error) {
 		return cmdline.Usage(err)
 	}
 	g.guid = tapestry.GUID(g.digest)
-	if g.exclude, err = folder.ResolvePatterns(g.to, g.exclude); err != nil {
-		return cmdline.Usage(err)
-	}
-	if err := g.options.Exclude.Add(g.exclude); err != nil {
+	patterns, err := folder.ResolvePatterns(g.to, g.exclude)
+	if err := cmp.Or(err, g.options.Exclude.Add(patterns)); err != nil {
 		return cmdline.Usage(err)
 	}
 	info, err := os.Stat(g.to)

@@ -64,6 +64,11 @@ Kubo, use "tapestry daemon --ipfs".`,
 			if !c.JSON {
 				c.printSkipped(a.Skipped)
 			}
+			for i := 0; i < len(q.Paths) && len(exclude) > 0; i++ {
+				dir := patternDir(q.Paths[i])
+				exclude = folder.Unmatched(dir, exclude, pathsBelow(folder.PathIn(dir, ""), a.Skipped))
+			}
+			c.warnOfUnmatched(exclude)
 			c.notePending(a.Pending)
 			if len(a.Failed) > 0 {
 				first := a.Failed[0]
@@ -90,17 +95,22 @@ func publishRequest(args, exclude, include []string) (control.PublishRequest, er
 		if len(exclude)+len(include) == 0 {
 			continue
 		}
-		if info, err := os.Stat(path); err == nil && !info.IsDir() {
-			path = filepath.Dir(path)
-		}
-		if q.Exclude[i], err = folder.ResolvePatterns(path, exclude); err != nil {
+		if q.Exclude[i], err = folder.ResolvePatterns(patternDir(path), exclude); err != nil {
 			return q, err
 		}
-		if q.Include[i], err = folder.ResolvePatterns(path, include); err != nil {
+		if q.Include[i], err = folder.ResolvePatterns(patternDir(path), include); err != nil {
 			return q, err
 		}
 	}
 	return q, nil
+}
+
+// patternDir returns the directory in which the patterns for an argument apply.
+func patternDir(path string) string {
+	if info, err := os.Stat(path); err == nil && !info.IsDir() {
+		return filepath.Dir(path)
+	}
+	return filepath.Clean(path)
 }
 
 func (c *cli) notePending(pending bool) {

@@ -140,8 +140,10 @@ func modeHint(info fs.FileInfo) byte {
 	return mode
 }
 
-// FileHint returns the encoded modes for a single file, which has one hint.
-func FileHint(info fs.FileInfo) []byte { return deflateHints([]byte{modeHint(info)}) }
+// FileHint returns the encoded modes for a single file, which has one hint. It also removes mask.
+func FileHint(info fs.FileInfo, mask fs.FileMode) []byte {
+	return deflateHints([]byte{modeHint(info) | byte(mask)})
+}
 
 // FileMask returns the permissions that a copy must lack, given a [FileHint]: all those of the
 // group and of others, unless they may read the source. Without a valid hint, they may not.

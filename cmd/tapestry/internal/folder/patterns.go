@@ -66,6 +66,15 @@ func ResolvePatterns(dir string, texts []string) ([]string, error) {
 	return all, nil
 }
 
+// Unmatched returns those of the patterns that a user has given for dir that match none of paths.
+func Unmatched(dir string, texts, paths []string) []string {
+	return slices.DeleteFunc(slices.Clone(texts), func(text string) bool {
+		resolved, _ := ResolvePatterns(dir, []string{text}) // The caller has checked it.
+		all, _ := ParsePatterns(resolved)
+		return slices.ContainsFunc(paths, func(p string) bool { return all.Match(p) != "" })
+	})
+}
+
 // pathsIn takes p for a path of this host, and returns its paths in top: as it is spelled, and with
 // its parents resolved. A path outside top may lie behind a link, so it is made absolute.
 func (p pattern) pathsIn(top string) (paths []string) {

@@ -1,6 +1,7 @@
 package folder
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,6 +31,9 @@ type Scanner struct {
 	Known func(p string, info fs.FileInfo) (sum [32]byte, ok bool)
 	// Expected is about how many files are known. It saves growing the listing.
 	Expected int
+	// Visit, if not nil, gets the entries instead of the listing, so no limit applies. The top may
+	// then be a file, whose path is its name.
+	Visit func(Entry)
 }
 
 // A Listing is the result of a scan.
@@ -72,33 +76,31 @@ func (l *Listing) AddUnreadable(p string, err error) {
 // Scan lists dir, which may itself be a symbolic link. It reads no files, and stops as soon as the
 // tree exceeds a limit.
 func (c Scanner) Scan(ctx context.Context, dir string) (Listing, error) {
-	patterns, err := ParsePatterns(c.Exclude)
-	if err != nil {
-		return Listing{}, err
-	}
-	include, err := ParsePatterns(c.Include)
-	if err != nil {
-		return Listing{}, err
-	}
-	top, err := filepath.EvalSymlinks(dir)
-	if err == nil {
-		top, err = filepath.Abs(top)
-	}
-	if err != nil {
-		return Listing{}, err
-	}
-	children, err := os.ReadDir(top)
-	if err != nil {
+	patterns, excludeErr := ParsePatterns(c.Exclude)
+	include, includeErr := ParsePatterns(c.Include)
+	top, topErr := realPath(dir)
+	info, err := os.Stat(top)
+	if err := cmp.Or(excludeErr, includeErr, topErr, err); err != nil {
 		return Listing{}, err
 	}
 	s := scan{Scanner: c, Listing: Listing{Manifest: new(Manifest)}, top: top, patterns: patterns, include: include, size: len(header)}
 	s.absolute = slices.DeleteFunc(slices.Clone(patterns), func(p pattern) bool { return !isRooted(p.text) || !strings.Contains(p.literal, "/") })
 	s.Entries = slices.Grow(s.Entries, c.Expected)
 	s.known = slices.Grow(s.known, c.Expected)
-	if info, err := os.Stat(top); err == nil && s.isSensitive(position{path: ".", osPath: top}, info) {
-		return s.Listing, nil
+	if !info.IsDir() && c.Visit != nil {
+		s.name = filepath.Base(filepath.Dir(top))
+		err = s.add(ctx, position{path: filepath.Base(dir), osPath: top}, fs.FileInfoToDirEntry(info))
+		return s.Listing, err
 	}
-	err = s.walk(ctx, position{osPath: top, base: top}, children)
+	for _, name := range []string{filepath.Base(dir), filepath.Base(top)} {
+		if isHidden(name) && !include.Covers(".") && !include.Covers(name) {
+			s.name = name
+		}
+	}
+	children, err := os.ReadDir(top)
+	if err == nil && !s.isSensitive(position{path: ".", osPath: top}, info) {
+		err = s.walk(ctx, position{osPath: top, base: top}, children)
+	}
 	return s.Listing, err
 }
 
@@ -107,6 +109,7 @@ type scan struct {
 	Scanner
 	Listing
 	top      string
+	name     string // of the directory that has the entries, if it counts for the screen
 	patterns Patterns
 	include  Patterns
 	absolute Patterns // those that may be paths of this host, behind a link
@@ -117,6 +120,10 @@ type scan struct {
 
 // list adds an entry, unless the manifest has no room for it.
 func (s *scan) list(e Entry) error {
+	if s.Visit != nil {
+		s.Visit(e)
+		return nil
+	}
 	s.line = appendEntry(s.line[:0], &e)
 	s.size += len(s.line)
 	err := s.count.add(&e)
@@ -186,7 +193,7 @@ func (s *scan) add(ctx context.Context, at position, d fs.DirEntry) error {
 		s.omit(at.path, reason)
 		return nil
 	}
-	if err := checkPath(at.path); err != nil {
+	if err := checkPath(at.path); err != nil && s.Visit == nil {
 		return fmt.Errorf("%q: %w", at.path, err)
 	}
 	if d.Type()&fs.ModeSymlink != 0 && !d.IsDir() {
@@ -223,7 +230,7 @@ func (s *scan) isSensitive(at position, info fs.FileInfo) bool {
 	if len(at.via) > 0 {
 		target, _ = relative(s.top, at.osPath)
 	}
-	reason := s.Screen.Reason(at.osPath, info, at.path, filepath.ToSlash(target))
+	reason := s.Screen.Reason(at.osPath, info, path.Join(s.name, at.path), filepath.ToSlash(target))
 	if reason == "" || s.include.Covers(at.path) {
 		return false
 	}

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -15,7 +16,12 @@ const (
 	keyPrefix = "\x08\x01\x12\x40"
 	// maxCredential bounds the files that are compared with credentials, in bytes.
 	maxCredential = 1 << 20
+	// maxInvitation bounds the files that are searched for a token, in bytes.
+	maxInvitation = 8 << 10
 )
+
+// invitation matches a token from tapestry invite.
+var invitation = regexp.MustCompile(`tapestry1[a-z2-7]{40}`)
 
 // A Screen recognizes the entries that probably hold secrets, and are shared only on request.
 type Screen struct {
@@ -39,8 +45,8 @@ func NewScreen(credentials []string) *Screen {
 	return s
 }
 
-// Reason returns why the entry at osPath is sensitive, or "". paths are its slash-separated paths
-// from the directory that the user has named. They are "." for what the user has named itself.
+// Reason returns why the entry at osPath is sensitive, or "". paths are its slash-separated paths,
+// as far up as the names of directories count.
 func (s *Screen) Reason(osPath string, info fs.FileInfo, paths ...string) string {
 	switch {
 	case info.IsDir() && (os.SameFile(info, s.home) || s.guard.isHome(osPath, info)):
@@ -58,12 +64,12 @@ func (s *Screen) Reason(osPath string, info fs.FileInfo, paths ...string) string
 }
 
 func (s *Screen) isCredential(name string, size int64) bool {
-	if size != keySize && !slices.ContainsFunc(s.credentials, func(c []byte) bool { return int64(len(c)) == size }) {
+	if size > maxInvitation && !slices.ContainsFunc(s.credentials, func(c []byte) bool { return int64(len(c)) == size }) {
 		return false
 	}
 	data, err := os.ReadFile(name)
 	isKey := size == keySize && bytes.HasPrefix(data, []byte(keyPrefix))
-	return err == nil && (isKey || slices.ContainsFunc(s.credentials, func(c []byte) bool { return bytes.Equal(c, data) }))
+	return err == nil && (isKey || invitation.Match(data) || slices.ContainsFunc(s.credentials, func(c []byte) bool { return bytes.Equal(c, data) }))
 }
 
 func isEnvFile(p string) bool {

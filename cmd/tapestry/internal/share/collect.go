@@ -1,7 +1,6 @@
 package share
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -9,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
@@ -24,21 +24,26 @@ type collection struct {
 	sensitive []folder.Skipped
 	excluded  map[string]bool
 
-	screen *folder.Screen
-	files  []string // to hash
-	size   int64    // of files
+	dirs  []string // those of the paths that are directories
+	files []string // to hash
+	size  int64    // of files
 }
 
 // collect hashes the files at the paths of q, recursing into directories but skipping daemon state
 // directories. It follows a symbolic link only if it is one of the paths. It returns an error if
 // none of them is usable, or if an entry is sensitive.
 func (s *Service) collect(ctx context.Context, disk fs.StatFS, q control.PublishRequest, cache hashCache) (*collection, error) {
-	c := &collection{screen: folder.NewScreen(q.Credentials), excluded: map[string]bool{}}
+	c := &collection{excluded: map[string]bool{}}
+	screen := folder.NewScreen(q.Credentials)
 	for i, path := range q.Paths {
-		if err := s.publishable(path); err != nil {
+		err := s.publishable(path)
+		if err == nil {
+			err = c.walk(ctx, path, folder.Scanner{Exclude: q.Exclude[i], Include: q.Include[i], Screen: screen, SkipDir: s.skipDir})
+		}
+		if ctx.Err() != nil {
+			return c, fmt.Errorf("reading %s: %w", path, ctx.Err())
+		} else if err != nil {
 			c.fail(path, err)
-		} else if err := s.walk(ctx, c, path, q.Exclude[i], q.Include[i]); err != nil {
-			return c, fmt.Errorf("reading %s: %w", path, err)
 		}
 	}
 	if err := sensitiveError(c.sensitive); err != nil {
@@ -71,56 +76,35 @@ func (c *collection) fail(name string, err error) {
 }
 
 // walk adds the entries at and below path to c. It hashes nothing.
-func (s *Service) walk(ctx context.Context, c *collection, path string, excludeTexts, includeTexts []string) error {
-	exclude, excludeErr := folder.ParsePatterns(excludeTexts)
-	include, includeErr := folder.ParsePatterns(includeTexts)
-	if err := cmp.Or(excludeErr, includeErr); err != nil {
-		return err
+func (c *collection) walk(ctx context.Context, path string, scanner folder.Scanner) error {
+	nameOf := func(string) string { return path }
+	if info, err := os.Stat(path); err == nil && info.IsDir() {
+		nameOf = func(p string) string { return filepath.Join(path, p) }
+		c.dirs = append(c.dirs, nameOf("."))
 	}
-	root := walkRoot(path)
-	found, skipped := len(c.files)+len(c.failed), len(c.skipped)
-	err := filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
-		rel, _ := filepath.Rel(root, name)
-		rel = filepath.ToSlash(rel)
-		subject, stat := rel, os.Lstat
-		if name == root {
-			name, stat = path, os.Stat
+	found, skipped := len(c.files), len(c.skipped)
+	scanner.Visit = func(e folder.Entry) {
+		switch e.Kind {
+		case folder.File:
+			c.files = append(c.files, nameOf(e.Path))
+			c.size += e.Size
+		case folder.Link:
+			c.skipped = append(c.skipped, control.Skipped{Path: nameOf(e.Path), Reason: "not a regular file"})
 		}
-		var info fs.FileInfo
-		if err == nil {
-			info, err = stat(name)
-		}
-		if err != nil { // WalkDir continues with the entries that it could read.
-			c.fail(name, err)
-			return ctx.Err()
-		}
-		if rel == "." && !info.IsDir() {
-			subject = filepath.Base(name)
-		}
-		pattern, reason := exclude.Match(subject), c.screen.Reason(name, info, rel)
-		switch {
-		case pattern != "" && subject != ".":
-			c.excluded[filepath.Clean(name)] = true
-			c.skipped = append(c.skipped, control.Skipped{Path: name, Reason: "excluded by " + pattern})
-		case info.IsDir() && s.cfg.IsStateDir(name):
-			c.skipped = append(c.skipped, control.Skipped{Path: name, Reason: "it is the state directory of a daemon"})
-		case !info.IsDir() && !info.Mode().IsRegular() && rel != ".":
-			c.skipped = append(c.skipped, control.Skipped{Path: name, Reason: "not a regular file"})
-		case reason != "" && !include.Covers(subject):
-			c.sensitive = append(c.sensitive, folder.Skipped{Path: name, Reason: reason})
-		case info.IsDir():
-			return ctx.Err()
-		default:
-			c.files = append(c.files, name)
-			c.size += info.Size()
-		}
-		if entry.IsDir() {
-			return fs.SkipDir
-		}
-		return ctx.Err()
-	})
-	if len(c.skipped) > skipped && len(c.files)+len(c.failed) == found && !c.excluded[filepath.Clean(path)] {
-		c.fail(path, fmt.Errorf("%s: nothing to publish: symbolic links, special files, state directories and excluded entries are skipped", path))
+	}
+	l, err := scanner.Scan(ctx, path)
+	for _, e := range l.Skipped {
+		c.skipped = append(c.skipped, control.Skipped{Path: nameOf(e.Path), Reason: e.Reason})
+		c.excluded[nameOf(e.Path)] = strings.HasPrefix(e.Reason, "excluded by")
+	}
+	for _, e := range l.Sensitive {
+		c.sensitive = append(c.sensitive, folder.Skipped{Path: nameOf(e.Path), Reason: e.Reason})
+	}
+	for _, e := range l.Unreadable {
+		c.fail(nameOf(e.Path), fmt.Errorf("%s: %s", nameOf(e.Path), e.Reason))
+	}
+	if err == nil && len(c.skipped) > skipped && len(c.files) == found && len(l.Unreadable) == 0 && !c.excluded[path] {
+		return fmt.Errorf("%s: nothing to publish: symbolic links, special files, state directories and excluded entries are skipped", path)
 	}
 	return err
 }
@@ -131,15 +115,6 @@ func (c *collection) excludes(name string) bool {
 		name = filepath.Dir(name)
 	}
 	return c.excluded[name]
-}
-
-// walkRoot returns the root for which filepath.WalkDir enters path, even if that is a symbolic link
-// to a directory.
-func walkRoot(path string) string {
-	if info, err := os.Stat(path); err == nil && info.IsDir() && !os.IsPathSeparator(path[len(path)-1]) {
-		return path + string(filepath.Separator)
-	}
-	return path
 }
 
 // publishable rejects paths inside a daemon's state directory, even through symbolic links. That

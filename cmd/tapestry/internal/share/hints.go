@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"iter"
+	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -92,9 +94,24 @@ func (s *Service) localHints(ctx context.Context, q control.HintsRequest) (h con
 	}
 	defer f.Close()
 	if info, err := f.Stat(); err == nil {
-		h.Modes = folder.FileHint(info)
+		h.Modes = folder.FileHint(info, s.barred(ctx, s.index.Name(q.Folder)))
 	}
 	return h
+}
+
+// barred returns the read permissions that a file has in vain, because a shared or published
+// directory above it, or one in between, cannot be entered. Others, such as a home, do not count.
+func (s *Service) barred(ctx context.Context, name string) (read fs.FileMode) {
+	var search fs.FileMode
+	for dir := filepath.Dir(name); dir != name; name, dir = dir, filepath.Dir(dir) {
+		if info, err := (osFS{}).Stat(dir); err == nil {
+			search |= 0o011 &^ info.Mode()
+		}
+		if published, err := s.store.roots.Has(ctx, dirKey(dir)); published || err != nil || s.shares.at(s.store.manifestPath(dir)) != nil {
+			read = search << 2
+		}
+	}
+	return read
 }
 
 // hintServers yields the last known servers of a folder, which have usually just sent its manifest,

@@ -15,7 +15,7 @@ import (
 // A desktop deletes the mount point of a disk that is unplugged. The disk then looks like a deleted
 // directory, so the store remembers which directories have been mount points.
 
-func mountKey(dir string) datastore.Key {
+func dirKey(dir string) datastore.Key {
 	return datastore.NewKey(tapestry.GUIDFromBytes([]byte(dir)).String())
 }
 
@@ -47,7 +47,7 @@ func (s *Service) noteMountsOf(ctx context.Context, table string, items []conten
 		}
 	}
 	for _, point := range mounted {
-		if known, _ := s.store.mounts.Has(ctx, mountKey(point)); dirs[point] && !known { // saveMounts reports an error.
+		if known, _ := s.store.mounts.Has(ctx, dirKey(point)); dirs[point] && !known { // saveMounts reports an error.
 			points[point] = true
 		}
 	}
@@ -60,7 +60,7 @@ func (s *Service) noteMountsOf(ctx context.Context, table string, items []conten
 func (s *Service) saveMounts(ctx context.Context, points map[string]bool) error {
 	return commit(ctx, s.store.mounts, func(b datastore.Batch) error {
 		for point := range points { // unordered: the keys are independent
-			if err := b.Put(ctx, mountKey(point), nil); err != nil {
+			if err := b.Put(ctx, dirKey(point), nil); err != nil {
 				return err
 			}
 		}
@@ -75,7 +75,7 @@ func (s *Service) isUnplugged(ctx context.Context, name, table string) bool {
 		return isAbsent(filepath.Dir(name))
 	}
 	for dir := filepath.Dir(name); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if wasMounted, err := s.store.mounts.Has(ctx, mountKey(dir)); !wasMounted && err == nil {
+		if wasMounted, err := s.store.mounts.Has(ctx, dirKey(dir)); !wasMounted && err == nil {
 			continue
 		}
 		resolved, err := filepath.EvalSymlinks(dir)

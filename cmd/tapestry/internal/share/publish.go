@@ -33,6 +33,11 @@ func (s *Service) publishPaths(ctx context.Context, q control.PublishRequest, mo
 	old := listing(displaced(known, q.Paths, items))
 	// This runs after the lock is released, and also if none of the paths exists any more.
 	defer s.reconcile(ctx, distinctGUIDs(old))
+	for _, dir := range found.dirs {
+		if err == nil {
+			err = s.store.roots.Put(ctx, dirKey(dir), nil)
+		}
+	}
 	if err != nil {
 		return control.PublishReply{}, err
 	}
@@ -212,21 +217,18 @@ func (replacedFS) Open(string) (fs.File, error) {
 // last file of a published object stays in the index, unservable, so that reconcile withdraws the
 // object; it goes when the path is next published. The caller holds the files lock.
 func (s *Service) retire(ctx context.Context, known listing, items []content.Item) error {
-	names := map[tapestry.GUID]map[string]bool{}
+	var former []control.Object
 	for _, item := range items {
 		for _, old := range known.named(item.Name) {
-			if old.GUID == item.GUID {
-				continue
+			if old.GUID != item.GUID {
+				former = append(former, objectOf(old))
 			}
-			if names[old.GUID] == nil {
-				names[old.GUID] = map[string]bool{}
-			}
-			names[old.GUID][old.Name] = true
 		}
 	}
+	guids, names := byObject(former)
 	var old, others []content.Item
 	var dropped []tapestry.GUID
-	for g := range names { // unordered: the objects are independent
+	for _, g := range guids {
 		gone, stay := s.index.Split(g, names[g])
 		old = append(old, gone...)
 		others = append(others, stay...)

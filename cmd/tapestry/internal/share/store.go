@@ -25,6 +25,7 @@ import (
 //	datastore  /daemon/NETWORK/suspended/GUID   the mark of an object that is not published
 //	datastore  /daemon/NETWORK/shares/HASH      a shareRecord; HASH is that of the folder's path
 //	datastore  /daemon/NETWORK/mounts/HASH      empty; HASH is that of a mount point's path
+//	datastore  /daemon/NETWORK/roots/HASH       empty; HASH is that of a published directory's path
 //	disk       STATE/folders/HASH               the folder's manifest
 //	disk       STATE/folders/HASH.dir           the folder's path, if an earlier release has shared it
 //
@@ -35,6 +36,7 @@ type store struct {
 	marks    datastore.Batching
 	shares   datastore.Batching
 	mounts   datastore.Batching
+	roots    datastore.Batching
 	stateDir string
 }
 
@@ -74,6 +76,7 @@ func newStore(ds datastore.Batching, network, stateDir string) *store {
 		marks:    namespace.Wrap(ds, datastore.NewKey("/daemon/"+network+"/suspended")),
 		shares:   namespace.Wrap(ds, datastore.NewKey("/daemon/"+network+"/shares")),
 		mounts:   namespace.Wrap(ds, datastore.NewKey("/daemon/"+network+"/mounts")),
+		roots:    namespace.Wrap(ds, datastore.NewKey("/daemon/"+network+"/roots")),
 		stateDir: stateDir,
 	}
 }
