@@ -114,28 +114,22 @@ func (a *api) Drain(ctx context.Context, _ control.DrainRequest) (control.Object
 	return objectsReply(control.ObjectsReply{Done: r.Withdrawn, More: r.More, Cost: r.Cost}, r.Failed, err)
 }
 
-// objectsReply adds the failures to reply. It returns an error only if no object succeeded.
+// objectsReply adds the failures to reply. If no object succeeded, it returns the first error.
 func objectsReply(reply control.ObjectsReply, failed []tapestry.Failure, err error) (control.ObjectsReply, error) {
 	reply.Failed = []control.ObjectsFailure{}
 	for _, f := range failed {
 		reply.Failed = append(reply.Failed, control.ObjectsFailure{GUID: f.GUID, Reason: f.Reason})
 	}
-	if err != nil && reply.Done == 0 {
-		return reply, cause(failed, err)
+	if err == nil || reply.Done > 0 {
+		return reply, nil
 	}
-	return reply, nil
-}
-
-// cause returns the error to report for a failed bulk operation: the first object's, without the
-// OpError wrapper.
-func cause(failed []tapestry.Failure, err error) error {
 	if len(failed) > 0 {
 		err = failed[0].Err
 	}
-	if op := (*tapestry.OpError)(nil); errors.As(err, &op) {
-		return op.Err
+	if op, ok := errors.AsType[*tapestry.OpError](err); ok {
+		err = op.Err
 	}
-	return err
+	return reply, err
 }
 
 // Locate looks up the servers of an object.
@@ -249,20 +243,16 @@ func (a *api) Explain(ctx context.Context, q control.ExplainRequest) (control.Ex
 func pathsOf(paths []tapestry.Path) []control.Path {
 	all := []control.Path{}
 	for _, p := range paths {
-		all = append(all, pathOf(p))
+		path := control.Path{Hops: []control.Hop{}, Key: p.Key}
+		for _, h := range p.Hops {
+			path.Hops = append(path.Hops, control.Hop{
+				Node: h.Node, Rule: h.Rule, Level: h.Level, Digit: h.Digit, Pointers: h.Pointers,
+				RTTMs: apiconv.Millis(h.RTT), HeldMs: apiconv.Millis(h.Held),
+			})
+		}
+		all = append(all, path)
 	}
 	return all
-}
-
-func pathOf(p tapestry.Path) control.Path {
-	path := control.Path{Hops: []control.Hop{}, Key: p.Key}
-	for _, h := range p.Hops {
-		path.Hops = append(path.Hops, control.Hop{
-			Node: h.Node, Rule: h.Rule, Level: h.Level, Digit: h.Digit, Pointers: h.Pointers,
-			RTTMs: apiconv.Millis(h.RTT), HeldMs: apiconv.Millis(h.Held),
-		})
-	}
-	return path
 }
 
 // Status returns the state of the daemon.

@@ -61,7 +61,7 @@ func (g *Getter) ToFolder(ctx context.Context, v folder.Version, dir string, opt
 	}
 	defer t.Close()
 	r := &restorer{Getter: g, target: t, folder: tapestry.GUIDFromBytes(v.Manifest)}
-	reused := g.reused()
+	reused := g.Delta.Reused()
 	if err := r.fetch(ctx, t.Missing()); err != nil {
 		return Restored{}, fmt.Errorf("%w; run the command again to resume, or delete .tapestry-partial in %s", err, dir)
 	}
@@ -75,7 +75,7 @@ func (g *Getter) ToFolder(ctx context.Context, v folder.Version, dir string, opt
 	case err != nil && !errors.As(err, new(*folder.ConflictError)) && !errors.As(err, new(*folder.InexactError)):
 		err = fmt.Errorf("%w; once that is fixed, run the command again to resume", err)
 	}
-	return Restored{t.Report(), max(r.received-(g.reused()-reused), 0)}, err
+	return Restored{t.Report(), max(r.received-(g.Delta.Reused()-reused), 0)}, err
 }
 
 // maxRequestPaths bounds the paths in one request, in bytes, so that the daemon accepts its size.
@@ -141,10 +141,10 @@ func (r *restorer) request(ctx context.Context, entries []folder.Entry) error {
 	}
 	dir := r.target.Root().Name()
 	q.Share = r.sharing(dir, paths)
-	staging := filepath.Dir(filepath.Join(dir, r.target.TempName(entries[0])))
-	r.useBasis(staging, func(g tapestry.GUID) (delta.Basis, error) {
+	r.Delta.Dir = filepath.Dir(filepath.Join(dir, r.target.TempName(entries[0])))
+	r.Delta.Basis = func(g tapestry.GUID) (delta.Basis, error) {
 		return delta.FileBasis(r.target.OpenBasis(entries[indexes[g]]))
-	})
+	}
 	return r.Daemon.Download(ctx, q, r.handle)
 }
 

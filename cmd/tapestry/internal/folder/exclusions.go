@@ -155,7 +155,7 @@ func pathWithin(dir, name string) (p string, ok bool) {
 		return "", false
 	}
 	for _, ancestor := range lineage(resolved) {
-		if sameFile(ancestor, dir) {
+		if SameFile(ancestor, dir) {
 			rest := filepath.ToSlash(resolved[len(ancestor):])
 			return strings.TrimPrefix(rest, "/"), true
 		}

@@ -95,7 +95,7 @@ func TestExclusionsRespectCase(t *testing.T) {
 	r := &replica{t, build(t, "uploads/f", "1", "UPLOADS/g", "2", "Uploads/h", "3"), Options{Update: true, Delete: true}}
 	r.exclude("uploads")
 	want := dump(t, r.dir) // if the file system ignores case
-	if !sameFile(r.dir+"/uploads", r.dir+"/UPLOADS") {
+	if !SameFile(r.dir+"/uploads", r.dir+"/UPLOADS") {
 		want = dump(t, build(t, "uploads/f", "1"))
 	}
 	r.get(build(t))

@@ -65,7 +65,7 @@ func (g *guard) isLocalHome(dir string) bool {
 			g.localHomes[name] = append(g.localHomes[name], home)
 		}
 	}
-	return slices.ContainsFunc(g.localHomes[filepath.Base(dir)], func(home string) bool { return sameFile(home, dir) })
+	return slices.ContainsFunc(g.localHomes[filepath.Base(dir)], func(home string) bool { return SameFile(home, dir) })
 }
 
 // checkTarget returns an error if dir, a result of realPath, is unlikely to hold only a copy.
@@ -77,7 +77,7 @@ func (g *guard) checkTarget(dir string) error {
 }
 
 func (g *guard) classifyTarget(dir string) string {
-	isTarget := func(other string) bool { return sameFile(dir, other) }
+	isTarget := func(other string) bool { return SameFile(dir, other) }
 	parents := lineage(dir)
 	if isTarget(parents[len(parents)-1]) {
 		return "the root directory"
@@ -105,7 +105,8 @@ func lineage(dir string) []string {
 	return all
 }
 
-func sameFile(a, b string) bool {
+// SameFile reports whether both paths lead to the same existing file.
+func SameFile(a, b string) bool {
 	infoA, errA := os.Stat(a)
 	infoB, errB := os.Stat(b)
 	return errA == nil && errB == nil && os.SameFile(infoA, infoB)

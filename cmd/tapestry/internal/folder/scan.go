@@ -211,12 +211,11 @@ func (s *scan) add(ctx context.Context, at position, d fs.DirEntry) error {
 		return s.addDir(ctx, at)
 	}
 	e := Entry{Path: at.path, Kind: File, Size: info.Size(), Executable: executable(info)}
-	if s.Known == nil {
-		return s.list(e)
-	}
-	if sum, ok := s.Known(e.Path, info); ok {
-		e.SHA256 = sum
-		s.known = append(s.known, hintOf(e.Path, info))
+	if s.Known != nil {
+		if sum, ok := s.Known(e.Path, info); ok {
+			e.SHA256 = sum
+			s.known = append(s.known, hintOf(e.Path, info))
+		}
 	}
 	return s.list(e)
 }
@@ -254,8 +253,7 @@ func (s *scan) addDir(ctx context.Context, at position) error {
 
 // excluded returns the reason to leave out the path p, or "".
 func (s *scan) excluded(p string) string {
-	name := path.Base(p)
-	if reserved(name) {
+	if reserved(path.Base(p)) {
 		return "an unfinished download"
 	}
 	if text := s.patterns.Match(p); text != "" {

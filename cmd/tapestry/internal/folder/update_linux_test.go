@@ -50,7 +50,7 @@ func TestInterruptedRenameLeavesNoHardLink(t *testing.T) {
 	r := newReplica(t, build(t, "old", "1"))
 	crashes(func() bool { return r.has("new") }, func() { r.get(build(t, "new", "1")) })
 	r.get(build(t, "new", "1", "old", "1"))
-	if sameFile(r.dir+"/new", r.dir+"/old") {
+	if SameFile(r.dir+"/new", r.dir+"/old") {
 		t.Error("an edit of one file would change the other")
 	}
 }

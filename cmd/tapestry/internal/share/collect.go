@@ -84,12 +84,11 @@ func (c *collection) walk(ctx context.Context, path string, scanner folder.Scann
 	}
 	found, skipped := len(c.files), len(c.skipped)
 	scanner.Visit = func(e folder.Entry) {
-		switch e.Kind {
-		case folder.File:
+		if e.Kind == folder.File {
 			c.files = append(c.files, nameOf(e.Path))
 			c.size += e.Size
-		case folder.Link:
-			c.skipped = append(c.skipped, control.Skipped{Path: nameOf(e.Path), Reason: "not a regular file"})
+		} else if e.Kind == folder.Link {
+			c.skipped = append(c.skipped, control.Skipped{Path: nameOf(e.Path), Reason: "a symbolic link"})
 		}
 	}
 	l, err := scanner.Scan(ctx, path)

@@ -146,14 +146,10 @@ func (s *Service) downloadFromFolder(ctx context.Context, q control.DownloadRequ
 	switch _, err := d.Run(ctx, remote); {
 	case emitErr != nil, ctx.Err() != nil, errors.As(err, new(*tapestry.RelayLimitError)):
 		return err
-	case err == nil, s.leaving.Load(), !d.Resumed, s.anyAnswers(ctx, d.Servers(ctx)):
+	case err == nil, s.leaving.Load(), !d.Resumed, content.Silent(ctx, s.node, idsOf(d.Servers(ctx))) == nil:
 		return nil // Each remaining file may have other servers.
 	}
 	return errOutage
-}
-
-func (s *Service) anyAnswers(ctx context.Context, servers []tapestry.Replica) bool {
-	return content.Silent(ctx, s.node, idsOf(servers)) == nil
 }
 
 func (s *Service) newSink(ctx context.Context, q control.DownloadRequest, i int, emit func(control.Frame) error) *frameSink {

@@ -26,10 +26,6 @@ const (
 	exchangeSilence = 3 * time.Second / 4
 )
 
-func (s *Service) serveDeltas() {
-	s.node.Handle(delta.App, limitedServer{delta.NewServer(watchedStore{s}), s.cfg.Limits})
-}
-
 // Sources implements control.Exchanger.
 func (s *Service) Sources(ctx context.Context, q control.SourcesRequest) (control.SourcesReply, error) {
 	var reply control.SourcesReply

@@ -48,7 +48,7 @@ func (sh *sharedFolder) checkMounted(next shareRecord, m *folder.Manifest) error
 		if localpath.Within(point, sh.Resolved) {
 			dir = filepath.Join(dir, point[len(sh.Resolved):])
 		}
-		if sh.hasLostFileIn(dir) {
+		if slices.ContainsFunc(sh.files, func(f sharedFile) bool { return localpath.Within(f.path, dir) && isAbsent(f.path) }) {
 			return fmt.Errorf("%s is no longer mounted; %s", point, advice)
 		}
 	}
@@ -58,10 +58,6 @@ func (sh *sharedFolder) checkMounted(next shareRecord, m *folder.Manifest) error
 		return fmt.Errorf("all files of %s are gone; %s", sh.Dir, advice)
 	}
 	return nil
-}
-
-func (sh *sharedFolder) hasLostFileIn(dir string) bool {
-	return slices.ContainsFunc(sh.files, func(f sharedFile) bool { return localpath.Within(f.path, dir) && isAbsent(f.path) })
 }
 
 func isAbsent(name string) bool {

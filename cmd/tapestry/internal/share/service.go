@@ -15,6 +15,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/delta"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
@@ -69,7 +70,7 @@ func Open(ctx context.Context, cfg Config) (*Service, error) {
 	s.node.Handle(transfer.App, limitedServer{transfer.Server{Store: watchedStore{s}}, cfg.Limits})
 	s.node.Handle(content.App, limitedServer{watchedServer{server, s.suspect}, cfg.Limits})
 	s.node.Handle(hintsApp, limitedServer{hintServer(s.localHints), cfg.Limits})
-	s.serveDeltas()
+	s.node.Handle(delta.App, limitedServer{delta.NewServer(watchedStore{s}), cfg.Limits})
 	if err := s.restoreIndex(job.Deferrable(ctx)); err != nil {
 		return nil, err
 	}
