@@ -65,7 +65,7 @@ type Overlay struct {
 	HasInfo, HasSecret bool
 	// SecretDamaged is set by Inspect.
 	SecretDamaged bool
-	// Abandoned means that the node leaves an overlay of its own, so SaveInfo retires its signer's key.
+	// Abandoned means that the node leaves its own overlay, so SaveInfo retires the signer's key.
 	Abandoned bool
 
 	dir        string

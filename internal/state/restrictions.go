@@ -63,7 +63,7 @@ func ReadLastRun(dir string) (LastRun, error) {
 	return run, err
 }
 
-// Save replaces the record in dir, even on a full disk if it fits into the blocks of the former one.
+// Save replaces the record in dir, even on a full disk if it fits into the file's blocks.
 func (run LastRun) Save(dir string) error {
 	err := writeFile(filepath.Join(dir, restrictionsFile), run.encode())
 	if atomicfile.DiskUnwritable(err) && run.overwrite(dir) == nil {

@@ -15,7 +15,7 @@ var vagueName = regexp.MustCompile(`^(util|utils|common|helper|helpers|misc|mana
 
 // allowedGetters lists method names that external interfaces require: libp2p's routing.ValueStore,
 // boxo's DelegatedRouter, go-datastore, oras-go's auth.Cache, and LevelDB's storage.Storage.
-var allowedGetters = []string{"GetValue", "GetIPNS", "GetClosestPeers", "GetPublicKey", "GetSize", "GetToken", "GetMeta"}
+var allowedGetters = []string{"GetValue", "GetIPNS", "GetClosestPeers", "GetPublicKey", "GetSize", "GetToken", "GetMeta", "GetOldest"}
 
 // naming checks that no package has a vague name, and that no function name starts with Get.
 func naming(t *Tree) (found []Finding) {

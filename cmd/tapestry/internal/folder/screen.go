@@ -25,6 +25,10 @@ var invitation = regexp.MustCompile(`tapestry1[a-z2-7]{40}`)
 
 // A Screen recognizes the entries that probably hold secrets, and are shared only on request.
 type Screen struct {
+	// IsServed, if not nil, reports whether a file is published and unchanged. Such a file is not
+	// searched for a token, so that sharing a folder again need not read all its small files.
+	IsServed func(osPath string, info fs.FileInfo) bool
+
 	guard       *guard
 	home        fs.FileInfo // of this process, or nil
 	credentials [][]byte
@@ -51,7 +55,7 @@ func (s *Screen) Reason(osPath string, info fs.FileInfo, paths ...string) string
 	switch {
 	case info.IsDir() && (os.SameFile(info, s.home) || s.guard.isHome(osPath, info)):
 		return "a home directory"
-	case info.Mode().IsRegular() && s.isCredential(osPath, info.Size()):
+	case info.Mode().IsRegular() && s.isCredential(osPath, info):
 		return "a key, token or secret of tapestry"
 	case slices.ContainsFunc(paths, isEnvFile):
 		return "an environment file"
@@ -63,8 +67,10 @@ func (s *Screen) Reason(osPath string, info fs.FileInfo, paths ...string) string
 	return ""
 }
 
-func (s *Screen) isCredential(name string, size int64) bool {
-	if size > maxInvitation && !slices.ContainsFunc(s.credentials, func(c []byte) bool { return int64(len(c)) == size }) {
+func (s *Screen) isCredential(name string, info fs.FileInfo) bool {
+	size := info.Size()
+	hasKnownSize := size == keySize || slices.ContainsFunc(s.credentials, func(c []byte) bool { return int64(len(c)) == size })
+	if !hasKnownSize && (size > maxInvitation || (s.IsServed != nil && s.IsServed(name, info))) {
 		return false
 	}
 	data, err := os.ReadFile(name)

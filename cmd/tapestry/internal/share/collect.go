@@ -34,7 +34,7 @@ type collection struct {
 // none of them is usable, or if an entry is sensitive.
 func (s *Service) collect(ctx context.Context, disk fs.StatFS, q control.PublishRequest, cache hashCache) (*collection, error) {
 	c := &collection{excluded: map[string]bool{}}
-	screen := folder.NewScreen(q.Credentials)
+	screen := cache.newScreen(q.Credentials)
 	for i, path := range q.Paths {
 		err := s.publishable(path)
 		if err == nil {

@@ -155,3 +155,13 @@ func (c hashCache) hash(files *progressFS, name string) (content.Item, error) {
 	}
 	return item, nil
 }
+
+// newScreen returns a screen for the given credentials, which need not read the files in c.
+func (c hashCache) newScreen(credentials []string) *folder.Screen {
+	screen := folder.NewScreen(credentials)
+	screen.IsServed = func(name string, info fs.FileInfo) bool {
+		_, ok := c.match(osFS{}, name, info)
+		return ok
+	}
+	return screen
+}
