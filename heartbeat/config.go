@@ -40,13 +40,13 @@ type Config struct {
 	// Asleep is the length of a process pause after which this node considers its tables stale. The
 	// default is 15 s; a negative value disables stall detection.
 	Asleep time.Duration
-	// GateProbes is the number of beacons sent to a candidate for the routing tables before its probe
+	// CandidateProbes is the number of beacons sent to a candidate for the routing tables before its probe
 	// fails. The default is 3.
-	GateProbes int
-	// GateSpacing is the maximum interval between the beacons to a candidate for the routing tables,
+	CandidateProbes int
+	// CandidateSpacing is the maximum interval between the beacons to a candidate for the routing tables,
 	// including the time to dial. The interval is shorter if the RTTs to the existing neighbors are
 	// low. The default is 1500 ms.
-	GateSpacing time.Duration
+	CandidateSpacing time.Duration
 }
 
 // WithDefaults returns c with every zero field set to its default.
@@ -60,24 +60,24 @@ func (c Config) WithDefaults() Config {
 	c.Confirmations = cmp.Or(c.Confirmations, 2)
 	c.Helpers = cmp.Or(c.Helpers, 3)
 	c.Asleep = cmp.Or(c.Asleep, 15*time.Second)
-	c.GateProbes = cmp.Or(c.GateProbes, 3)
-	c.GateSpacing = cmp.Or(c.GateSpacing, 1500*time.Millisecond)
+	c.CandidateProbes = cmp.Or(c.CandidateProbes, 3)
+	c.CandidateSpacing = cmp.Or(c.CandidateSpacing, 1500*time.Millisecond)
 	return c
 }
 
 // Validate returns an error that identifies the first invalid field of c.
 func (c Config) Validate() error {
 	switch {
-	case c.ProbeSpacing <= 0 || c.GateSpacing <= 0:
-		return fmt.Errorf("heartbeat: ProbeSpacing %v, GateSpacing %v: want positive", c.ProbeSpacing, c.GateSpacing)
+	case c.ProbeSpacing <= 0 || c.CandidateSpacing <= 0:
+		return fmt.Errorf("heartbeat: ProbeSpacing %v, CandidateSpacing %v: want positive", c.ProbeSpacing, c.CandidateSpacing)
 	case c.Fastest < time.Second || c.Slowest < c.Fastest || c.Slowest > maxBackpointerTTL/ttlPeriods:
 		return fmt.Errorf("heartbeat: Fastest %v, Slowest %v: want 1 s to %v, in order", c.Fastest, c.Slowest, maxBackpointerTTL/ttlPeriods)
 	case c.Asleep >= 0 && c.Asleep < 2*c.Fastest:
 		return fmt.Errorf("heartbeat: Asleep is %v, want at least twice Fastest, %v", c.Asleep, c.Fastest)
 	case c.Stale <= 0 || c.Stale >= 1:
 		return fmt.Errorf("heartbeat: Stale is %v, want a fraction between 0 and 1", c.Stale)
-	case c.DeathProbes < 1 || c.GateProbes < 1:
-		return fmt.Errorf("heartbeat: DeathProbes %d, GateProbes %d: want at least 1", c.DeathProbes, c.GateProbes)
+	case c.DeathProbes < 1 || c.CandidateProbes < 1:
+		return fmt.Errorf("heartbeat: DeathProbes %d, CandidateProbes %d: want at least 1", c.DeathProbes, c.CandidateProbes)
 	}
 	return nil
 }

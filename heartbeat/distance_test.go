@@ -16,7 +16,7 @@ func withBackpointers(n int) (s *side, neighbors []idspace.ID) {
 	s = newSide("ann", 0)
 	for i := range n {
 		id := s.ID(fmt.Sprint("neighbor", i))
-		s.monitor.OnBeacon(s, id, &wire.Beacon{Use: wire.Use_USE_SPARE, LifeS: 600})
+		s.monitor.OnBeacon(s, id, &wire.Beacon{Use: wire.Use_USE_SPARE, TtlS: 600})
 		s.monitor.OnHeard(s, &env.Heard{Peer: id, RTT: 20 * time.Millisecond})
 		neighbors = append(neighbors, id)
 	}

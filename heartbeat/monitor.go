@@ -180,7 +180,7 @@ func (m *Monitor) OnTraffic(e env.Env, from idspace.ID) {
 	}
 	l.Heard = e.Now()
 	if l.Theirs != wire.Use_USE_NONE {
-		l.Until = max(l.Until, e.Now().Add(l.Life))
+		l.Until = max(l.Until, e.Now().Add(l.TTL))
 	}
 }
 

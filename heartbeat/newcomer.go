@@ -35,7 +35,7 @@ func (m *Monitor) updateReported(now mono.Time) {
 	var periods []time.Duration
 	for _, l := range m.links.All() {
 		if l.Theirs != wire.Use_USE_NONE && !l.Client {
-			periods = append(periods, min(max(l.Life/ttlPeriods, m.cfg.Fastest), m.cfg.Slowest))
+			periods = append(periods, min(max(l.TTL/ttlPeriods, m.cfg.Fastest), m.cfg.Slowest))
 		}
 	}
 	slices.Sort(periods)

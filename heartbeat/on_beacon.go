@@ -58,8 +58,8 @@ func (m *Monitor) accept(e env.Env, from idspace.ID, b *wire.Beacon) bool {
 	before, pointed := l.Theirs, l.Theirs != wire.Use_USE_NONE && !l.Client
 	roleChanged := l.Client != b.Client
 	l.Theirs, l.Client = use, b.Client
-	l.Life = min(time.Duration(b.LifeS)*time.Second, maxBackpointerTTL)
-	l.Until = e.Now().Add(l.Life)
+	l.TTL = min(time.Duration(b.TtlS)*time.Second, maxBackpointerTTL)
+	l.Until = e.Now().Add(l.TTL)
 	l.Heard = e.Now()
 	if before != use || roleChanged {
 		m.useChanged(e, from)

@@ -55,7 +55,7 @@ type script struct {
 //	new [cap=N]                         create node "me" and start its join
 //	probe PEER [use=U]                  membership requests a probe of PEER
 //	use PEER use=U [protect] [gen=N]    membership sets the use of PEER's link
-//	beacon PEER [use=U] [life=SECONDS]  a beacon arrives from PEER
+//	beacon PEER [use=U] [ttl=SECONDS]  a beacon arrives from PEER
 //	ack PEER [refused] [stale] [dead=NAMES]
 //	                                    PEER responds to the latest (or an unknown) beacon,
 //	                                    with death hints for NAMES (joined by "+")
@@ -150,9 +150,9 @@ func (s *script) refs(t *testing.T, d *datadriven.TestData, names string) (packe
 
 func (s *script) runPeerCommand(t *testing.T, d *datadriven.TestData, peer idspace.ID) {
 	var use string
-	life := 32
+	ttl := 32
 	d.MaybeScanArgs(t, "use", &use)
-	d.MaybeScanArgs(t, "life", &life)
+	d.MaybeScanArgs(t, "ttl", &ttl)
 	w, m, u := s.recordingEnv, s.monitor, useNamed(t, use)
 	switch d.Cmd {
 	case "probe":
@@ -168,7 +168,7 @@ func (s *script) runPeerCommand(t *testing.T, d *datadriven.TestData, peer idspa
 	case "traffic":
 		m.OnTraffic(w, peer)
 	case "beacon":
-		m.OnBeacon(w, peer, &wire.Beacon{Seq: 7, Use: u, LifeS: uint32(life), Client: d.HasArg("client")})
+		m.OnBeacon(w, peer, &wire.Beacon{Seq: 7, Use: u, TtlS: uint32(ttl), Client: d.HasArg("client")})
 	case "ack":
 		seq := s.beacons[peer]
 		if d.HasArg("stale") {

@@ -69,7 +69,7 @@ func (m *Monitor) sendBeacon(e env.Env, id idspace.ID, w *watch) {
 	}
 	w.sentUse, w.sentTTL = m.use(id), ttlPeriods*m.period
 	b := &wire.Beacon{
-		Seq: w.seq, Use: w.sentUse, LifeS: uint32((w.sentTTL + time.Second - 1) / time.Second),
+		Seq: w.seq, Use: w.sentUse, TtlS: uint32((w.sentTTL + time.Second - 1) / time.Second),
 		Suspected: w.tries >= firstSuspectedBeacon && len(w.probes) == 0 && !m.cfg.Untold,
 		Client:    m.client && w.sentUse != wire.Use_USE_NONE, AsksAttributes: w.wantsAttributes,
 		DeadRef: m.links.DeadRef(id, e.Now()),
@@ -152,10 +152,10 @@ func (m *Monitor) dialTimeout() time.Duration {
 		}
 	}
 	if len(known) < minRTTSamples {
-		return m.cfg.GateSpacing
+		return m.cfg.CandidateSpacing
 	}
 	slices.Sort(known)
-	return min(m.links.Stretched(max(3*known[len(known)*9/10], m.cfg.GateSpacing/3)), m.cfg.GateSpacing)
+	return min(m.links.Stretched(max(3*known[len(known)*9/10], m.cfg.CandidateSpacing/3)), m.cfg.CandidateSpacing)
 }
 
 // probeTimeout returns the base response timeout for neighbor id, before scaling by local health.
@@ -214,16 +214,16 @@ func (m *Monitor) isLate(e env.Env, id idspace.ID, w *watch) bool {
 // seriesLength returns the number of unanswered beacons after which this node gives up on peer id.
 //
 // For a neighbor, it is DeathProbes plus the one beacon that raised the suspicion; reports from
-// other nodes that id is dead reduce it. For a candidate for the routing tables, it is GateProbes,
+// other nodes that id is dead reduce it. For a candidate for the routing tables, it is CandidateProbes,
 // plus one if an indirect probe has reached the candidate.
 func (m *Monitor) seriesLength(id idspace.ID, w *watch) int {
 	if l := m.links.Link(id); l != nil && l.Mutual() != wire.Use_USE_NONE {
 		return m.shortened(m.cfg.DeathProbes+1, w)
 	}
 	if w.isReached() {
-		return m.cfg.GateProbes + 1
+		return m.cfg.CandidateProbes + 1
 	}
-	return m.cfg.GateProbes
+	return m.cfg.CandidateProbes
 }
 
 // suspect marks peer id as suspect, if it is in this node's tables, and notifies the other state

@@ -14,12 +14,12 @@ func TestHealthScalesTimeouts(t *testing.T) {
 	w := newFixture()
 	other, third := w.addNeighbor("other"), w.addNeighbor("third")
 	before := w.links.Timeout(third)
-	w.monitor.OnBeacon(w, w.ID("stranger"), &wire.Beacon{Seq: 9, Use: wire.Use_USE_LEAF, LifeS: 60, Suspected: true})
+	w.monitor.OnBeacon(w, w.ID("stranger"), &wire.Beacon{Seq: 9, Use: wire.Use_USE_LEAF, TtlS: 60, Suspected: true})
 	if after := w.links.Timeout(third); after != before {
 		t.Errorf("timeout after a non-neighbor's suspicion = %v, want %v", after, before)
 	}
 	for told := 1; told <= 2; told++ {
-		w.monitor.OnBeacon(w, other, &wire.Beacon{Seq: uint64(told), Use: wire.Use_USE_SOLE, LifeS: 60, Suspected: true})
+		w.monitor.OnBeacon(w, other, &wire.Beacon{Seq: uint64(told), Use: wire.Use_USE_SOLE, TtlS: 60, Suspected: true})
 		want := time.Duration(1+told) * before
 		if after := w.links.Timeout(third); after != want {
 			t.Errorf("timeout after %d suspicions = %v, want %v", told, after, want)

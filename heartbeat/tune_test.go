@@ -51,7 +51,7 @@ func (w *fixture) Send(to idspace.ID, m wire.Message) {
 		return
 	}
 	w.beacons = append(w.beacons, w.Now())
-	w.period = time.Duration(b.LifeS) * time.Second / 4
+	w.period = time.Duration(b.TtlS) * time.Second / 4
 	if !w.dead[to] {
 		w.acks = append(w.acks, ack{to, b.Seq})
 	}
@@ -141,7 +141,7 @@ func (w *fixture) reportDeath(by idspace.ID) {
 // beacon from it. The beacons request the given backpointer TTL.
 func (w *fixture) addBackpointers(ids []idspace.ID, ttl time.Duration) {
 	for _, id := range ids {
-		w.monitor.OnBeacon(w, id, &wire.Beacon{Seq: 1, Use: wire.Use_USE_SOLE, LifeS: uint32(ttl / time.Second)})
+		w.monitor.OnBeacon(w, id, &wire.Beacon{Seq: 1, Use: wire.Use_USE_SOLE, TtlS: uint32(ttl / time.Second)})
 	}
 }
 
@@ -279,7 +279,7 @@ func TestMassFailureDetectedWithoutBurst(t *testing.T) {
 func TestRTTMeasuredDespiteTraffic(t *testing.T) {
 	w := newFixture()
 	id := w.ID("amy")
-	w.monitor.OnBeacon(w, id, &wire.Beacon{Seq: 1, Use: wire.Use_USE_LEAF, LifeS: 60})
+	w.monitor.OnBeacon(w, id, &wire.Beacon{Seq: 1, Use: wire.Use_USE_LEAF, TtlS: 60})
 	w.monitor.OnUse(w, &env.Use{Peer: id, Use: wire.Use_USE_LEAF})
 	for range 10 {
 		w.advance(time.Second)

@@ -17,17 +17,17 @@ const minHolders = 2
 // lookup that asks the nodes closest to the object's keys whether they hold the pointer. Package
 // publish requests these placement audits, both for single objects and for samples of a batch.
 type audit struct {
-	owner  *iterations
-	survey env.Survey
-	call   env.Call
-	lookup *iterativeLookup // nil if the audit was skipped
+	owner   *iterations
+	request env.Audit
+	call    env.Call
+	lookup  *iterativeLookup // nil if the audit was skipped
 }
 
 // startAudit starts the placement audit that m requests: a check that the nodes closest to the
 // object's keys hold this node's pointer. Only the keys for m.Salts are checked. The result is
-// posted as env.Surveyed, and is empty if too many iterative lookups are running.
-func (its *iterations) startAudit(e env.Env, m *env.Survey) {
-	a := &audit{owner: its, survey: *m}
+// posted as env.Audited, and is empty if too many iterative lookups are running.
+func (its *iterations) startAudit(e env.Env, m *env.Audit) {
+	a := &audit{owner: its, request: *m}
 	request := its.startTask(e, a.finish)
 	request.GUID, request.App, request.Limit = m.GUID, m.App, wire.MaxFound
 	a.call = request.Call
@@ -58,7 +58,7 @@ func (a *audit) onResponse(_ env.Env, c *contact, _ *wire.Routed, m *wire.Locate
 
 // isOwnPointer reports whether f is this node's live pointer to the audited object.
 func (a *audit) isOwnPointer(f *wire.FoundReplica) bool {
-	d, err := decode(a.owner.cfg, pointers.Key{GUID: a.survey.GUID, App: a.survey.App}, f)
+	d, err := decode(a.owner.cfg, pointers.Key{GUID: a.request.GUID, App: a.request.App}, f)
 	return err == nil && !d.Record.Withdrawn && d.server() == a.owner.cfg.Self
 }
 
@@ -72,7 +72,7 @@ func (a *audit) advance(e env.Env) {
 
 // finish ends the audit and posts the results gathered so far.
 func (a *audit) finish(e env.Env) {
-	m := &env.Surveyed{Survey: a.survey, Roots: make([]env.Surrounding, a.owner.cfg.Roots)}
+	m := &env.Audited{Audit: a.request, Roots: make([]env.Surrounding, a.owner.cfg.Roots)}
 	a.owner.endTask(e, a.call)
 	if a.lookup != nil {
 		for salt := range m.Roots {

@@ -66,7 +66,7 @@ const roots = envtest.Roots
 //	distrust                      restart without Config.Trusting
 //	know NODE … [of=NUMBER]       set the known members and the overlay's size
 //	nearest KEY                   print the known members by distance to KEY
-//	survey OBJECT SALT …          start a placement audit
+//	audit OBJECT SALT …          start a placement audit
 //	settle NODE …                 search for ring neighbors, starting at these nodes
 //	advance 1s                    advance virtual time
 //
@@ -319,7 +319,7 @@ func (s *harness) found(object, server string, rtt time.Duration, bad string) *w
 	}
 	guid, id := s.Object(object), s.Env.ID(server)
 	rec := &wire.BatchRecord{
-		Guid: guid[:], App: "app", Server: id[:], Generation: 1, Counter: 1, LifeS: 75, Withdrawn: bad == "withdrawn",
+		Guid: guid[:], App: "app", Server: id[:], Generation: 1, Counter: 1, TtlS: 75, Withdrawn: bad == "withdrawn",
 	}
 	if bad == "network" {
 		rec.Network = "other"
@@ -391,7 +391,7 @@ func (s *harness) hold(d *datadriven.TestData) {
 		}
 		s.store.Put(pointers.Deposit{
 			Signed: f.Pointer, Record: rec, Slice: pointers.NewBatchSlice(f.Pointer, rec, nil), Server: server, From: server.ID, Roots: roots,
-			Latency: s.Duration(a.Vals[0]), LifeLeft: s.Duration(envtest.Arg(d, "left", "1m")), Deadline: s.Env.Now().Add(time.Minute),
+			Latency: s.Duration(a.Vals[0]), TTLLeft: s.Duration(envtest.Arg(d, "left", "1m")), Deadline: s.Env.Now().Add(time.Minute),
 		}, s.Env.Now())
 	}
 }

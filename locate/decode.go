@@ -50,10 +50,10 @@ func claimedRTT(f *wire.FoundReplica) time.Duration {
 }
 
 // claimedTTL returns the remaining lifetime that the responder reports for replica f. The value is
-// untrusted, so it is capped at lease.Life, the longest time for which a server's proof of liveness
+// untrusted, so it is capped at lease.TTL, the longest time for which a server's proof of liveness
 // is valid.
 func claimedTTL(f *wire.FoundReplica) time.Duration {
-	return min(time.Duration(f.LeftS)*time.Second, lease.Life)
+	return min(time.Duration(f.LeftS)*time.Second, lease.TTL)
 }
 
 // memberIDs returns the IDs of the members of this network among records. It does not add them to

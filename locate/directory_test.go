@@ -61,7 +61,7 @@ func (s *harness) runIterative(t *testing.T, d *datadriven.TestData) {
 		s.know(d)
 	case "nearest":
 		s.nearest(d.CmdArgs[0].Key)
-	case "survey":
+	case "audit":
 		s.audit(d)
 	case "settle":
 		s.settle(d)
@@ -91,11 +91,11 @@ func (s *harness) nearest(key string) {
 
 // audit starts a placement audit of an object for the given salts.
 func (s *harness) audit(d *datadriven.TestData) {
-	m := &env.Survey{GUID: s.Object(d.CmdArgs[0].Key), App: "app"}
+	m := &env.Audit{GUID: s.Object(d.CmdArgs[0].Key), App: "app"}
 	for _, a := range d.CmdArgs[1:] {
 		m.Salts = append(m.Salts, int(s.Int(a.Key)))
 	}
-	s.l.OnSurvey(s.Env, m)
+	s.l.OnAudit(s.Env, m)
 }
 
 // settle starts a search for this node's ring neighbors, seeded with the given nodes.

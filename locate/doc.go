@@ -33,10 +33,9 @@
 //     are stored (audit.go), and to find a new member's true ring neighbors (settle.go).
 //     witness.go and testify.go make those queries cheap.
 //
-// Three words have one meaning each. A doubt is a node's reason not to say "absent"
-// (absence.Doubt). A witness is a node that an iterative lookup asks about an object. A survey is
-// the placement audit of audit.go. Released names keep older uses: Directory.Doubts, and the wire
-// field Doubted for a server that is suspected of being dead.
+// Two words have one meaning each. A doubt is a node's reason not to say "absent"
+// (absence.Doubt). A witness is a node that an iterative lookup asks about an object. Directory.Doubts
+// and the wire field Doubted are different: they refer to a server that is suspected of being dead.
 //
 // Invariants: every lookup ends exactly once, no later than its deadline; the replicas in a result
 // belong to the requested object and to this network, and are not withdrawn. The router may deliver

@@ -31,13 +31,13 @@ func newHolder(t *testing.T, all ...holding) *harness {
 	s.reset(false)
 	for _, h := range all {
 		guid, id, now := s.Object("x"), s.Env.ID(h.server), s.Env.Now()
-		rec := &wire.BatchRecord{Guid: guid[:], App: "app", Server: id[:], Generation: 1, Counter: h.counter, LifeS: 75, Withdrawn: h.withdrawn}
+		rec := &wire.BatchRecord{Guid: guid[:], App: "app", Server: id[:], Generation: 1, Counter: h.counter, TtlS: 75, Withdrawn: h.withdrawn}
 		node := &wire.NodeRecord{Network: envtest.Network, Peer: []byte(h.server), Generation: 1, Version: h.version}
 		signed := envtest.Pointer(h.server, rec)
 		server := s.store.UpdateServer(id, envtest.Seal(wire.NodeKind, h.server, node), node)
 		s.store.Put(pointers.Deposit{
 			Signed: signed, Record: rec, Slice: pointers.NewBatchSlice(signed, rec, nil), Server: server, From: id, Roots: roots,
-			Latency: h.latency, LifeLeft: time.Minute, Deadline: now.Add(time.Minute - h.age),
+			Latency: h.latency, TTLLeft: time.Minute, Deadline: now.Add(time.Minute - h.age),
 		}, now)
 		if h.suspect {
 			s.store.RankLast(server, s.Env.ID("gossip"), now)

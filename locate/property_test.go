@@ -60,8 +60,8 @@ func testLookupEndsExactlyOnce(t *testing.T, trusting bool) {
 				}
 			},
 			"answer": func(rt *rapid.T) { replyAtRandom(rt, s, server) },
-			"survey": func(rt *rapid.T) {
-				s.l.OnSurvey(s.Env, &env.Survey{GUID: s.Object("x"), App: "app", Salts: rapid.SliceOfDistinct(rapid.IntRange(0, roots-1), rapid.ID).Draw(rt, "salts")})
+			"audit": func(rt *rapid.T) {
+				s.l.OnAudit(s.Env, &env.Audit{GUID: s.Object("x"), App: "app", Salts: rapid.SliceOfDistinct(rapid.IntRange(0, roots-1), rapid.ID).Draw(rt, "salts")})
 				audits++
 			},
 			"settle": func(rt *rapid.T) {
@@ -90,7 +90,7 @@ func testLookupEndsExactlyOnce(t *testing.T, trusting bool) {
 				rt.Fatalf("call %d ended %d times\n%s", call, n, s.Env.Drain())
 			}
 		}
-		if n := strings.Count(s.Env.Drain(), "post surveyed x/app"); n != audits {
+		if n := strings.Count(s.Env.Drain(), "post audited x/app"); n != audits {
 			rt.Fatalf("%d audits had %d results", audits, n)
 		}
 		if asks, calls, probes := s.l.Outstanding(); asks != 0 || calls != 0 || probes != 0 || s.Env.Timers() != 0 {

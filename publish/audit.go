@@ -20,7 +20,7 @@ const (
 	auditDelay      = 3 * time.Second // mean wait after a publish, so that roots have replicated the pointer
 	auditRetryDelay = time.Minute     // mean delay before a failed audit is repeated
 	auditInterval   = 50 * time.Millisecond
-	recheckDelay    = time.Second // delay of a repeat audit that is urgent; see OnSurveyed
+	recheckDelay    = time.Second // delay of a repeat audit that is urgent; see OnAudited
 
 	// maxAuditDeferral is how long an audit waits for the end of congestion, which is the more likely
 	// cause of a late acknowledgement.
@@ -133,7 +133,7 @@ func (as *audits) onTimer(e env.Env) {
 		if l.salts == nil {
 			l.salts = as.allSalts()
 		}
-		e.Post(&env.Survey{GUID: l.key.GUID, App: l.key.App, Salts: l.salts, Before: l.failures})
+		e.Post(&env.Audit{GUID: l.key.GUID, App: l.key.App, Salts: l.salts, Before: l.failures})
 		as.next = e.Now().Add(auditInterval)
 	}
 	as.arm(e)
@@ -141,7 +141,7 @@ func (as *audits) onTimer(e env.Env) {
 
 // repeatIfNeeded schedules another audit unless the result m is conclusive. pub is the object's
 // running publication, or nil.
-func (as *audits) repeatIfNeeded(e env.Env, m *env.Surveyed, pub *publication) {
+func (as *audits) repeatIfNeeded(e env.Env, m *env.Audited, pub *publication) {
 	key := pointers.Key{GUID: m.GUID, App: m.App}
 	missing := foundMissing(m)
 	unanswered := slices.ContainsFunc(m.Salts, func(salt int) bool { return len(m.Roots[salt].Have)+len(m.Roots[salt].Lack) == 0 })
@@ -156,7 +156,7 @@ func (as *audits) repeatIfNeeded(e env.Env, m *env.Surveyed, pub *publication) {
 }
 
 // foundMissing reports whether an audit has found a node that lacks the pointer.
-func foundMissing(m *env.Surveyed) bool {
+func foundMissing(m *env.Audited) bool {
 	return slices.ContainsFunc(m.Roots, func(r env.Surrounding) bool { return len(r.Lack) > 0 })
 }
 

@@ -29,7 +29,7 @@ type Config struct {
 	Acks  int // roots that must acknowledge for success; default 3, at most Roots
 
 	Period   time.Duration // mean interval at which an object is republished; default 30 min
-	Life     time.Duration // lifetime of a signed record, in whole seconds; default 1 h
+	TTL      time.Duration // lifetime of a signed record, in whole seconds; default 1 h
 	Retry    time.Duration // timeout before an unacknowledged request is resent; default 1.5 s
 	GiveUp   time.Duration // timeout of a publication without a caller's deadline; default 10 s
 	Leave    time.Duration // maximum wait for the roots during a graceful leave; default 2 s
@@ -53,8 +53,8 @@ func (c Config) Validate() error {
 		return fmt.Errorf("publish: Roots is %d, want 1 to %d", d.Roots, wire.MaxRoots)
 	case d.Acks < 1 || d.Acks > d.Roots:
 		return fmt.Errorf("publish: Acks is %d, want 1 to Roots = %d", d.Acks, d.Roots)
-	case d.Life < d.Period || d.Life%time.Second != 0:
-		return fmt.Errorf("publish: Life is %v, want whole seconds, at least Period = %v", d.Life, d.Period)
+	case d.TTL < d.Period || d.TTL%time.Second != 0:
+		return fmt.Errorf("publish: TTL is %v, want whole seconds, at least Period = %v", d.TTL, d.Period)
 	}
 	return setting.Check("publish", d.settings())
 }
@@ -73,7 +73,7 @@ func (c Config) withDefaults() Config {
 func (c *Config) settings() []setting.Setting {
 	return []setting.Setting{
 		setting.Of("Period", &c.Period, 30*time.Minute),
-		setting.Of("Life", &c.Life, time.Hour),
+		setting.Of("TTL", &c.TTL, time.Hour),
 		setting.Of("Retry", &c.Retry, 1500*time.Millisecond),
 		setting.Of("GiveUp", &c.GiveUp, 10*time.Second),
 		setting.Of("Leave", &c.Leave, 2*time.Second),

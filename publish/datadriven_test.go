@@ -48,10 +48,10 @@ const roots = envtest.Roots
 //	settled OBJECT server=NODE     the holders have the tombstone, or have timed out
 //	distrust [room=5]              restart without Config.Trusting
 //	doubt NODE …                   mark nodes as implausible roots
-//	surveyed OBJECT SALT=(have:NODE+…,lack:NODE+…) … [digits=1]
+//	audited OBJECT SALT=(have:NODE+…,lack:NODE+…) … [digits=1]
 //	                               deliver an audit result; with digits, that of a sample,
 //	                               valid for all keys with a common prefix of that length
-//	window 2 period=30m life=1h    restart with this Config.Window
+//	window 2 period=30m ttl=1h    restart with this Config.Window
 //	store | served | late          print the pointers, the served objects, or Late
 //	advance 1s                     advance virtual time
 //
@@ -82,9 +82,9 @@ type implausibleRoots map[idspace.ID]bool
 
 func (d implausibleRoots) Doubts(_ env.Env, root, _ idspace.ID) bool { return d[root] }
 
-// surveyed runs the "surveyed" command, which gives the Publisher the result of a placement audit.
-func (s *harness) surveyed(d *datadriven.TestData) {
-	m := &env.Surveyed{Survey: env.Survey{GUID: s.Object(d.CmdArgs[0].Key), App: "app"}, Roots: make([]env.Surrounding, roots)}
+// audited runs the "audited" command, which gives the Publisher the result of a placement audit.
+func (s *harness) audited(d *datadriven.TestData) {
+	m := &env.Audited{Audit: env.Audit{GUID: s.Object(d.CmdArgs[0].Key), App: "app"}, Roots: make([]env.Surrounding, roots)}
 	for _, a := range d.CmdArgs[1:] {
 		if a.Key == "digits" {
 			m.Sample = true
@@ -103,7 +103,7 @@ func (s *harness) surveyed(d *datadriven.TestData) {
 			}
 		}
 	}
-	s.p.OnSurveyed(s.Env, m)
+	s.p.OnAudited(s.Env, m)
 }
 
 func newHarness(t testing.TB) *harness {
@@ -200,7 +200,7 @@ func (s *harness) do(d *datadriven.TestData) {
 	switch d.Cmd {
 	case "window":
 		s.cfg.Window = int(s.Int(d.CmdArgs[0].Key))
-		s.cfg.Period, s.cfg.Life = s.Duration(envtest.Arg(d, "period", "30m")), s.Duration(envtest.Arg(d, "life", "1h"))
+		s.cfg.Period, s.cfg.TTL = s.Duration(envtest.Arg(d, "period", "30m")), s.Duration(envtest.Arg(d, "ttl", "1h"))
 		s.build(pointers.Limits{PerObject: 3, PerServer: 5, Served: 5})
 	case "publish":
 		s.p.OnPublish(s.Env, &env.PublishRequest{
@@ -253,8 +253,8 @@ func (s *harness) do(d *datadriven.TestData) {
 		for _, a := range d.CmdArgs {
 			s.implausible[s.Env.ID(a.Key)] = true
 		}
-	case "surveyed":
-		s.surveyed(d)
+	case "audited":
+		s.audited(d)
 	case "forgotten":
 		s.failRenew = true
 	case "unheard":
@@ -330,7 +330,7 @@ func (s *harness) arrive(d *datadriven.TestData) {
 	rec := &wire.BatchRecord{
 		Network: envtest.Arg(d, "network", ""), Guid: guid[:], App: "app", Server: id[:],
 		Generation: generation, Counter: counter, Withdrawn: d.HasArg("withdrawn"),
-		LifeS: uint32(s.Int(envtest.Arg(d, "life", "3600"))),
+		TtlS: uint32(s.Int(envtest.Arg(d, "ttl", "3600"))),
 	}
 	if d.HasArg("many") {
 		rec = envtest.UnprovableBatch(rec)

@@ -17,7 +17,7 @@ func FuzzPublish(f *testing.F) {
 	key := idspace.Hex.Salted(guid, 1, 4)
 	good := wire.Pack(&wire.Publish{
 		Pointer: envtest.Pointer("s1", &wire.BatchRecord{
-			Guid: guid[:], App: "app", Server: server[:], Generation: 1, Counter: 1, LifeS: 3600,
+			Guid: guid[:], App: "app", Server: server[:], Generation: 1, Counter: 1, TtlS: 3600,
 		}),
 		Server: envtest.Node("s1", 1), Salt: 1, Roots: 4, LeftS: 3600, Pulse: envtest.Pulse("s1", 0),
 	})

@@ -85,7 +85,7 @@ func (h *holder) answerUnstored(e env.Env, r *wire.Routed, at routing.At, result
 // server has become unresponsive. The result is jittered, so that refused servers do not all retry
 // together.
 func (h *holder) estimateRetryAfter(e env.Env, limit wire.Limit) time.Duration {
-	at, ok := h.store.NextDeadline(e.Now().Add(lease.Life - 2*lease.Period))
+	at, ok := h.store.NextDeadline(e.Now().Add(lease.TTL - 2*lease.Period))
 	if !ok || limit == wire.Limit_LIMIT_SERVER || limit == wire.Limit_LIMIT_OBJECT {
 		return 0
 	}

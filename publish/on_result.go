@@ -28,11 +28,11 @@ func (p *Publisher) OnSettled(e env.Env, m *env.Settled) {
 	}
 }
 
-// OnSurveyed handles the result of a placement audit, which checks that the nodes closest to an
+// OnAudited handles the result of a placement audit, which checks that the nodes closest to an
 // object's keys hold this node's pointer. If enough nodes near a key hold it, that key's root
 // counts as having acknowledged. The audit is repeated later if a pointer was missing (package
 // placement stores it in the meantime), or if no node responded for some key.
-func (p *Publisher) OnSurveyed(e env.Env, m *env.Surveyed) {
+func (p *Publisher) OnAudited(e env.Env, m *env.Audited) {
 	if foundMissing(m) {
 		p.samples.takeMore()
 	}

@@ -53,14 +53,14 @@ func testCallEndsExactlyOnce(t *testing.T, trusting bool) {
 				}
 			},
 			"answer": func(rt *rapid.T) { replyAtRandom(rt, s) },
-			"survey": func(rt *rapid.T) {
-				m := &env.Surveyed{Survey: env.Survey{
+			"audit": func(rt *rapid.T) {
+				m := &env.Audited{Audit: env.Audit{
 					GUID: object.Draw(rt, "guid"), App: "app", Salts: []int{0, 1, 2, 3}[:rapid.IntRange(1, 4).Draw(rt, "salts")],
 				}}
 				for range roots {
 					m.Roots = append(m.Roots, env.Surrounding{Have: someNodes(rt, s, "have"), Lack: someNodes(rt, s, "lack")})
 				}
-				s.p.OnSurveyed(s.Env, m)
+				s.p.OnAudited(s.Env, m)
 			},
 			"doubt":   func(rt *rapid.T) { s.implausible[s.Env.ID("root")] = rapid.Bool().Draw(rt, "doubt") },
 			"advance": func(rt *rapid.T) { s.advance(time.Duration(rapid.IntRange(1, 3000).Draw(rt, "ms")) * time.Millisecond) },

@@ -30,7 +30,7 @@ type Placement interface {
 	Pulse(now mono.Time) *wire.Pulse
 	Date(now mono.Time, rec *wire.BatchRecord)
 	Settled(e env.Env, p *pointers.Pointer) bool
-	HasOutposts(key idspace.ID) bool
+	HasDirectReplicas(key idspace.ID) bool
 }
 
 // Deps holds the dependencies of a Publisher.
@@ -89,7 +89,7 @@ func (p *Publisher) buildBaseParts(cfg Config) {
 		timers: p.timers,
 	}
 	p.signer = &signer{
-		self: cfg.Self, network: cfg.Network, life: cfg.Life,
+		self: cfg.Self, network: cfg.Network, ttl: cfg.TTL,
 		placement: p.Placement,
 		last:      pointers.Sequence{Generation: cfg.Generation},
 	}
@@ -108,7 +108,7 @@ func (p *Publisher) buildBaseParts(cfg Config) {
 		router: p.Router, placement: p.Placement, store: p.Store,
 	}
 	p.requests = &requests{
-		self: cfg.Self, space: cfg.Space, roots: cfg.Roots, life: cfg.Life, retry: cfg.Retry,
+		self: cfg.Self, space: cfg.Space, roots: cfg.Roots, ttl: cfg.TTL, retry: cfg.Retry,
 		router: p.Router, placement: p.Placement, store: p.Store,
 		nodeRecord: cfg.Record, attempts: make(map[env.Call]attempt),
 	}
@@ -134,7 +134,7 @@ func (p *Publisher) buildPublishingParts(cfg Config) {
 		singles: make(map[pointers.Key]*publication), batches: make(map[uint64]*publication),
 	}
 	p.republisher = &republisher{
-		period: cfg.Period, life: cfg.Life, giveUp: cfg.GiveUp, portion: cfg.Portion,
+		period: cfg.Period, ttl: cfg.TTL, giveUp: cfg.GiveUp, portion: cfg.Portion,
 		window:    cfg.Window,
 		placement: p.Placement, served: p.Served,
 		timers: p.timers, departure: p.departure, signer: p.signer, samples: p.samples,
@@ -158,7 +158,7 @@ func (p *Publisher) Outstanding() (publications, calls int) {
 }
 
 // Late returns how far republishing is behind schedule for the most overdue object. Pointers start
-// to expire when this reaches Config.Life minus Config.Period.
+// to expire when this reaches Config.TTL minus Config.Period.
 func (p *Publisher) Late(now mono.Time) time.Duration { return p.republisher.late(now) }
 
 // OnSelf handles a change of this node's signed record. The generation in the record rises if this

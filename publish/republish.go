@@ -19,7 +19,7 @@ import (
 // republisher schedules and renews the records of single objects and of batches.
 type republisher struct {
 	period    time.Duration
-	life      time.Duration
+	ttl       time.Duration
 	giveUp    time.Duration
 	portion   int
 	window    int
@@ -154,12 +154,12 @@ func (rp *republisher) late(now mono.Time) time.Duration {
 }
 
 const (
-	warnDivisor  = 4 // warn when Late exceeds (Life - Period) / warnDivisor
+	warnDivisor  = 4 // warn when Late exceeds (TTL - Period) / warnDivisor
 	warnInterval = time.Minute
 )
 
 func (rp *republisher) warn(e env.Env) {
-	late, spare := rp.late(e.Now()), rp.life-rp.period
+	late, spare := rp.late(e.Now()), rp.ttl-rp.period
 	if late < spare/warnDivisor || (rp.warned != 0 && e.Now().Sub(rp.warned) < warnInterval) {
 		return
 	}

@@ -16,7 +16,7 @@ type requests struct {
 	self      idspace.ID
 	space     idspace.Space
 	roots     int
-	life      time.Duration
+	ttl       time.Duration
 	retry     time.Duration
 	router    Router
 	placement Placement
@@ -41,7 +41,7 @@ const minRequestTimeout = 100 * time.Millisecond
 func (rq *requests) body(e env.Env, pub *publication, salt int) *wire.Publish {
 	return &wire.Publish{
 		Pointer: pub.signed, Server: rq.nodeRecord, Salt: uint32(salt), Roots: uint32(rq.roots),
-		LeftS: uint32(rq.life.Seconds()), Pulse: rq.placement.Pulse(e.Now()),
+		LeftS: uint32(rq.ttl.Seconds()), Pulse: rq.placement.Pulse(e.Now()),
 	}
 }
 

@@ -163,19 +163,19 @@ func (ss *samples) sample(e env.Env, s *sampling) {
 	switch {
 	case s.samples > 0:
 		s.samples--
-	case ss.placement.HasOutposts(at): // always audit: direct replicas expire unless an audit shows a need for them
+	case ss.placement.HasDirectReplicas(at): // always audit: direct replicas expire unless an audit shows a need for them
 	case ss.extra > 0:
 		ss.extra--
 	default:
 		return
 	}
 	ss.inFlight++
-	e.Post(&env.Survey{GUID: key.GUID, App: key.App, Salts: []int{salt}, Sample: true})
+	e.Post(&env.Audit{GUID: key.GUID, App: key.App, Salts: []int{salt}, Sample: true})
 }
 
 // onResult handles the result of a sample audit. It records the key prefix for which the result
 // holds, so that other keys with this prefix are skipped, and continues sampling.
-func (ss *samples) onResult(e env.Env, m *env.Surveyed) {
+func (ss *samples) onResult(e env.Env, m *env.Audited) {
 	ss.inFlight--
 	salt := m.Salts[0]
 	if r := m.Roots[salt]; len(ss.samplings) > 0 && ss.samplings[0].covered != nil && len(r.Have)+len(r.Lack) > 0 {

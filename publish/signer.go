@@ -16,7 +16,7 @@ import (
 type signer struct {
 	self      idspace.ID
 	network   string
-	life      time.Duration
+	ttl       time.Duration
 	placement Placement
 
 	last pointers.Sequence // the last sequence number used; never decreases
@@ -39,7 +39,7 @@ func (sg *signer) record(pub *publication) *wire.BatchRecord {
 	return &wire.BatchRecord{
 		Network: sg.network, App: pub.app, Server: sg.self[:],
 		Generation: pub.sequence.Generation, Counter: pub.sequence.Counter,
-		Withdrawn: pub.withdrawn, LifeS: uint32(sg.life.Seconds()),
+		Withdrawn: pub.withdrawn, TtlS: uint32(sg.ttl.Seconds()),
 	}
 }
 

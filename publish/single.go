@@ -150,7 +150,7 @@ func (ps *publications) republishAbove(e env.Env, a attempt, held pointers.Seque
 }
 
 // countAudited counts a root as acknowledged if minHolders nodes near its key hold the pointer.
-func (ps *publications) countAudited(e env.Env, pub *publication, m *env.Surveyed) {
+func (ps *publications) countAudited(e env.Env, pub *publication, m *env.Audited) {
 	for salt, r := range m.Roots {
 		if at := &pub.roots[salt]; !at.answered && len(r.Have) >= minHolders {
 			at.answered, at.id = true, r.Have[0]

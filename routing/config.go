@@ -18,8 +18,8 @@ type Config struct {
 	Calls int
 	// Dial is the timeout for the first hop of RouteVia, including the dial. If zero, 3 s.
 	Dial time.Duration
-	// Life is the timeout of a request whose caller has set no deadline. If zero, 10 s.
-	Life time.Duration
+	// TTL is the timeout of a request whose caller has set no deadline. If zero, 10 s.
+	TTL time.Duration
 	// Park is the interval at which parked envelopes (those without a usable next hop) are retried. If
 	// zero, 200 ms.
 	Park time.Duration
@@ -50,7 +50,7 @@ func (c *Config) settings() []setting.Setting {
 		setting.Of("Pending", &c.Pending, 8192),
 		setting.Of("Calls", &c.Calls, 8192),
 		setting.Of("Dial", &c.Dial, 3*time.Second),
-		setting.Of("Life", &c.Life, 10*time.Second),
+		setting.Of("TTL", &c.TTL, 10*time.Second),
 		setting.Of("Park", &c.Park, 200*time.Millisecond),
 		setting.Of("Settle", &c.Settle, 10*time.Millisecond),
 		setting.Of("Pass", &c.Pass, 1500*time.Millisecond),

@@ -89,7 +89,7 @@ func (r *Router) sendBack(e env.Env, reply, request *wire.Routed) {
 		out.Key = request.Path[:idspace.Size] // the origin: the routing target if the path is broken
 	}
 	// The origin stops waiting at the request's deadline, so the reply expires then at the latest.
-	out.DeadlineMs = min(request.DeadlineMs, uint32(r.cfg.maxLife(out)/time.Millisecond))
+	out.DeadlineMs = min(request.DeadlineMs, uint32(r.cfg.maxTTL(out)/time.Millisecond))
 	origin := wire.ID(out.Key)
 	if reply.Refusal != wire.Refusal_REFUSAL_NONE || !r.hops.canReplyDirectly(request) || !r.hasQuota(origin) {
 		r.onReply(e, out, r.tables.Self, request.App())
@@ -183,14 +183,14 @@ const maxEnvelopeTTL = 2 * time.Minute
 
 // deadline returns the local time at which this node drops m.
 func (c *Config) deadline(e env.Env, m *wire.Routed) mono.Time {
-	return e.Now().Add(min(time.Duration(m.DeadlineMs)*time.Millisecond, c.maxLife(m)))
+	return e.Now().Add(min(time.Duration(m.DeadlineMs)*time.Millisecond, c.maxTTL(m)))
 }
 
-// maxLife returns the cap on the lifetime of m. The reply to an application message lives as long
+// maxTTL returns the cap on the lifetime of m. The reply to an application message lives as long
 // as its caller waits, because it may queue on a slow link and its request cannot be repeated.
-func (c *Config) maxLife(m *wire.Routed) time.Duration {
+func (c *Config) maxTTL(m *wire.Routed) time.Duration {
 	if m.Reply && m.BodyKind != wire.BodyKind_BODY_MESSAGE {
-		return c.Life
+		return c.TTL
 	}
 	return maxEnvelopeTTL
 }

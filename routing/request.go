@@ -42,7 +42,7 @@ func (r *Router) RouteVia(e env.Env, m *wire.Routed, first idspace.ID) {
 func (r *Router) initRequest(m *wire.Routed) {
 	m.HopsLeft = wire.MaxHops
 	if m.DeadlineMs == 0 {
-		m.DeadlineMs = uint32(r.cfg.Life / time.Millisecond)
+		m.DeadlineMs = uint32(r.cfg.TTL / time.Millisecond)
 	}
 }
 

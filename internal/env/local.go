@@ -122,10 +122,10 @@ type Strangers struct{ Until mono.Time }
 // become a member.
 type Activated struct{}
 
-// Surveyed is the result of the placement audit that a Survey requested. Locate sends it to
+// Audited is the result of the placement audit that a Audit requested. Locate sends it to
 // placement and publish.
-type Surveyed struct {
-	Survey
+type Audited struct {
+	Audit
 	Roots []Surrounding // indexed by salt; an entry is empty if not audited or no node responded
 }
 
@@ -148,4 +148,4 @@ func (*Down) local()         {}
 func (*Changed) local()      {}
 func (*Strangers) local()    {}
 func (*Activated) local()    {}
-func (*Surveyed) local()     {}
+func (*Audited) local()      {}

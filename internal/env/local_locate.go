@@ -35,9 +35,9 @@ type LocateRequest struct {
 // starting at the nodes in By. Locate passes the nodes that it discovers back to membership.
 type Settle struct{ By []idspace.ID }
 
-// Survey is sent by publish to ask locate for a placement audit of one of this node's objects. For
+// Audit is sent by publish to ask locate for a placement audit of one of this node's objects. For
 // each of Salts, the audit checks whether the nodes closest to the salted key hold the pointer.
-type Survey struct {
+type Audit struct {
 	GUID   idspace.ID
 	App    string
 	Salts  []int
@@ -47,4 +47,4 @@ type Survey struct {
 
 func (*LocateRequest) local() {}
 func (*Settle) local()        {}
-func (*Survey) local()        {}
+func (*Audit) local()         {}

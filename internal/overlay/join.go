@@ -183,7 +183,7 @@ func (n *Node) Refresh(ctx context.Context) error {
 // becomeReady makes the node active after the core has joined. The node saves its neighbors first:
 // if it were killed without them, it would restart in an overlay of its own.
 func (n *Node) becomeReady() {
-	activate := func() { n.update(func(f *lifeFacts) { f.joined = true }) }
+	activate := func() { n.update(func(f *stateFacts) { f.joined = true }) }
 	if n.Store == nil {
 		activate()
 		return

@@ -33,12 +33,12 @@ type lifecycle struct {
 	current  atomic.Uint32
 
 	mu      sync.Mutex
-	facts   lifeFacts
+	facts   stateFacts
 	changed chan struct{} // closed and replaced when the state changes
 }
 
-// lifeFacts are the inputs of the state.
-type lifeFacts struct {
+// stateFacts are the inputs of the state.
+type stateFacts struct {
 	joining              int // number of joins in progress
 	joined, left, closed bool
 }
@@ -60,7 +60,7 @@ func (l *lifecycle) Ready() <-chan struct{} { return l.ready }
 func (l *lifecycle) Closed() <-chan struct{} { return l.closed }
 
 // update changes the facts, and recomputes the state.
-func (l *lifecycle) update(change func(*lifeFacts)) {
+func (l *lifecycle) update(change func(*stateFacts)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	before := l.facts
@@ -91,7 +91,7 @@ func (l *lifecycle) update(change func(*lifeFacts)) {
 }
 
 // BeginDrain makes the node refuse to publish.
-func (l *lifecycle) BeginDrain() { l.update(func(*lifeFacts) { l.draining.Store(true) }) }
+func (l *lifecycle) BeginDrain() { l.update(func(*stateFacts) { l.draining.Store(true) }) }
 
 // Draining reports whether BeginDrain has been called.
 func (l *lifecycle) Draining() bool { return l.draining.Load() }
@@ -104,14 +104,14 @@ func (l *lifecycle) BeginLeave() bool { return l.joins.Cancel() }
 func (l *lifecycle) AwaitJoins() { l.joins.Stop() }
 
 // SetLeft enters StateLeft.
-func (l *lifecycle) SetLeft() { l.update(func(f *lifeFacts) { f.left = true }) }
+func (l *lifecycle) SetLeft() { l.update(func(f *stateFacts) { f.left = true }) }
 
 // BeginClose makes StopError return ErrClosed. Calls still work until SetClosed.
 func (l *lifecycle) BeginClose() { l.closing.Store(true) }
 
 // SetClosed enters StateClosed, and cancels the running joins.
 func (l *lifecycle) SetClosed() {
-	l.update(func(f *lifeFacts) { f.closed = true })
+	l.update(func(f *stateFacts) { f.closed = true })
 	l.joins.Cancel()
 }
 
@@ -120,12 +120,12 @@ func (l *lifecycle) beginJoin() bool {
 	if !l.joins.Enter() {
 		return false
 	}
-	l.update(func(f *lifeFacts) { f.joining++ })
+	l.update(func(f *stateFacts) { f.joining++ })
 	return true
 }
 
 func (l *lifecycle) endJoin() {
-	l.update(func(f *lifeFacts) { f.joining-- })
+	l.update(func(f *stateFacts) { f.joining-- })
 	l.joins.Leave()
 }
 

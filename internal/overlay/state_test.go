@@ -15,7 +15,7 @@ func TestLifecycleFollowsTheCalls(t *testing.T) {
 		{l.endJoin, StateJoining},
 		{l.endJoin, StateNew}, // Both joins have failed.
 		{begin, StateJoining},
-		{func() { l.update(func(f *lifeFacts) { f.joined = true }) }, StateActive},
+		{func() { l.update(func(f *stateFacts) { f.joined = true }) }, StateActive},
 		{l.endJoin, StateActive},
 		{l.BeginDrain, StateDraining},
 		{l.SetLeft, StateLeft},

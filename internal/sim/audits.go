@@ -105,7 +105,7 @@ func (a *auditor) pointers(m *member) {
 			a.violation(f, fmt.Sprintf("keeps a pointer to %s of %s %v after its end", p.GUID().Short(), p.Server.ID.Short(), late))
 			continue
 		}
-		if since, over := a.run.goneFor(p.GUID(), p.Server.ID); over && p.State == pointers.Live && since > lease.PointerLife(p.Server.SlowAfter > 0)+sweepDelay {
+		if since, over := a.run.goneFor(p.GUID(), p.Server.ID); over && p.State == pointers.Live && since > lease.PointerTTL(p.Server.SlowAfter > 0)+sweepDelay {
 			a.violation(f, fmt.Sprintf("keeps a pointer to %s of %s, which has been down, or has served it no more, for %v",
 				p.GUID().Short(), p.Server.ID.Short(), since))
 		}

@@ -120,7 +120,7 @@ func (h *historian) end(t *tenure) {
 // churn. In a fault-free run, an acknowledged withdrawal takes effect immediately.
 func (h *historian) goneLate(server idspace.ID) time.Duration {
 	sv := h.run.world.Host(server).Node().Pointers().Server(wire.ServerRefTo(server))
-	return lease.PointerLife(sv != nil && sv.SlowAfter > 0) + sweepDelay
+	return lease.PointerTTL(sv != nil && sv.SlowAfter > 0) + sweepDelay
 }
 
 // gone logs the end of t after the given delay, unless the object is published again first.

@@ -88,7 +88,7 @@ func (l *pointerCensus) update(r *run) {
 		l.Pointers += m.host.Node().Pointers().Len()
 		for p := range r.pointersAt(m) {
 			if since, over := r.goneFor(p.GUID(), p.Server.ID); over {
-				if p.State == pointers.Live && since > lease.PointerLife(p.Server.SlowAfter > 0)+sweepDelay {
+				if p.State == pointers.Live && since > lease.PointerTTL(p.Server.SlowAfter > 0)+sweepDelay {
 					l.Stale++
 				}
 			} else if p.State == pointers.Live && r.strays(m, p, paths) {

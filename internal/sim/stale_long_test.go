@@ -15,9 +15,9 @@ import (
 // servers only when it is queried, so the first requester may get a dead server at any time within
 // the pointer TTL.
 const (
-	maxLateRatio = 0.001                   // results led by a server dead for over 15 s; goal: 0
-	maxStaleTime = lease.Life + sweepDelay // how long a dead server may be listed; goal: 2 min
-	minLiveRatio = 0.99                    // results that include a live server; goal: 1
+	maxLateRatio = 0.001                  // results led by a server dead for over 15 s; goal: 0
+	maxStaleTime = lease.TTL + sweepDelay // how long a dead server may be listed; goal: 2 min
+	minLiveRatio = 0.99                   // results that include a live server; goal: 1
 )
 
 // TestCrashedServerLeavesResults crashes one of the four servers of each object, one per second,

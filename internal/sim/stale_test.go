@@ -12,7 +12,7 @@ import (
 
 // maxStrayTime is how long a pointer may remain at a node that is no longer on its publish path.
 // Such a pointer is removed by expiry.
-const maxStrayTime = lease.Life + sweepDelay
+const maxStrayTime = lease.TTL + sweepDelay
 
 // TestStalePointersExpireAfterChurn crashes nodes and starts as many new ones. No stale or stray
 // pointer may last longer than the pointer TTL.
@@ -61,7 +61,7 @@ func TestStrayPointerCount(t *testing.T) {
 		t.Errorf("no stray pointers after nodes on their paths crashed: %+v", r.litter.Litter)
 	}
 	r.world.Hooks.Mute = func(_ *world.Host, k env.TimerKey) bool { return k.Machine == env.Placement }
-	r.world.Run(lease.Life + 2*sweepDelay)
+	r.world.Run(lease.TTL + 2*sweepDelay)
 	r.litter.update(r)
 	if r.litter.Stale == 0 {
 		t.Errorf("no stale pointers although expiry is disabled: %+v", r.litter.Litter)

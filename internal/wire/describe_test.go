@@ -59,7 +59,7 @@ func exampleMessages() []wire.Message {
 	return []wire.Message{
 		&wire.Hello{Version: 1, Network: "main", Record: nodeRecord("ann")},
 		&wire.Hello{Version: 1, Network: "main", Record: signed(wire.BatchKind, nil)},
-		&wire.Beacon{Seq: 99, Use: wire.Use_USE_LEAF, LifeS: 30},
+		&wire.Beacon{Seq: 99, Use: wire.Use_USE_LEAF, TtlS: 30},
 		&wire.Beacon{Seq: 99},
 		&wire.Beacon{Seq: 99, Use: wire.Use_USE_SOLE, Client: true},
 		&wire.BeaconAck{Seq: 99},

@@ -112,7 +112,7 @@ var anyBatch = rapid.Custom(func(t *rapid.T) *wire.BatchRecord {
 		Generation: rapid.Uint64().Draw(t, "generation"),
 		Counter:    rapid.Uint64().Draw(t, "counter"),
 		Withdrawn:  rapid.Bool().Draw(t, "withdrawn"),
-		LifeS:      rapid.Uint32().Draw(t, "life"),
+		TtlS:       rapid.Uint32().Draw(t, "ttl"),
 	}
 	if rapid.Bool().Draw(t, "of one object") {
 		r.Guid = anyID.Draw(t, "guid")
@@ -189,7 +189,7 @@ var messages = map[wire.Kind]*rapid.Generator[wire.Message]{
 	wire.KindBeacon: rapid.Custom(func(t *rapid.T) wire.Message {
 		return &wire.Beacon{
 			Seq: rapid.Uint64().Draw(t, "seq"), Use: enum[wire.Use](wire.Use_name).Draw(t, "use"),
-			LifeS: rapid.Uint32().Draw(t, "life"), Coord: anyCoords(t, 1), AsksAttributes: rapid.Bool().Draw(t, "asks"),
+			TtlS: rapid.Uint32().Draw(t, "ttl"), Coord: anyCoords(t, 1), AsksAttributes: rapid.Bool().Draw(t, "asks"),
 			DeadRef: packed(10, 1).Draw(t, "dead"),
 		}
 	}),
@@ -553,7 +553,7 @@ var bodies = map[string]*rapid.Generator[wire.Body]{
 	}),
 	"AppMessage": rapid.Custom(func(t *rapid.T) wire.Body {
 		m := &wire.AppMessage{
-			App: text(wire.MaxApp).Draw(t, "app"), Payload: bytesUpTo(200).Draw(t, "payload"), LifeMs: rapid.Uint32().Draw(t, "life"),
+			App: text(wire.MaxApp).Draw(t, "app"), Payload: bytesUpTo(200).Draw(t, "payload"), TtlMs: rapid.Uint32().Draw(t, "ttl"),
 		}
 		if rapid.Bool().Draw(t, "to an object") {
 			m.Guid, m.Via = anyID.Draw(t, "guid"), packed(idspace.Size, wire.MaxHops).Draw(t, "via")

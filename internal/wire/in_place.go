@@ -119,7 +119,7 @@ func (m *AppMessage) setField(f field) bool {
 	case 7<<3 | asVarint:
 		m.Here = f.number != 0
 	case 9<<3 | asVarint:
-		m.LifeMs = uint32(f.number)
+		m.TtlMs = uint32(f.number)
 	case 10<<3 | asFixed64:
 		m.Id = f.number
 	default:

@@ -16,7 +16,7 @@ func typicalEnvelope() *wire.Routed {
 }
 
 func typicalMessage() *wire.AppMessage {
-	return &wire.AppMessage{App: "files", Guid: id20, Payload: []byte("hello"), Via: id20, Race: 6, Here: true, LifeMs: 7}
+	return &wire.AppMessage{App: "files", Guid: id20, Payload: []byte("hello"), Via: id20, Race: 6, Here: true, TtlMs: 7}
 }
 
 // FuzzInPlace checks that whenever zero-copy decoding succeeds, its result equals that of package

@@ -123,7 +123,7 @@ func TestNewerIsByGenerationThenVersion(t *testing.T) {
 // a header must keep its Name, and any other change to the batch must change the Name.
 func TestBatchNameIsStableAcrossRenewals(t *testing.T) {
 	old := &wire.BatchRecord{
-		Network: "main", App: "files", Server: id20, Generation: 3, Counter: 5, LifeS: 60, Count: 2, Roots: make([]byte, 40),
+		Network: "main", App: "files", Server: id20, Generation: 3, Counter: 5, TtlS: 60, Count: 2, Roots: make([]byte, 40),
 	}
 	for name, c := range map[string]struct {
 		change func(*wire.BatchRecord)
@@ -133,7 +133,7 @@ func TestBatchNameIsStableAcrossRenewals(t *testing.T) {
 		"renewed after a restart":  {func(r *wire.BatchRecord) { r.Generation, r.SinceGeneration, r.SinceCounter = 4, 3, 5 }, true},
 		"published again":          {func(r *wire.BatchRecord) { r.Counter = 9 }, false},
 		"renewal of another batch": {func(r *wire.BatchRecord) { r.Counter, r.SinceGeneration, r.SinceCounter = 9, 3, 6 }, false},
-		"different TTL":            {func(r *wire.BatchRecord) { r.LifeS = 900 }, true},
+		"different TTL":            {func(r *wire.BatchRecord) { r.TtlS = 900 }, true},
 		"another app":              {func(r *wire.BatchRecord) { r.App = "mail" }, false},
 		"more objects":             {func(r *wire.BatchRecord) { r.Count++ }, false},
 		"fewer salts":              {func(r *wire.BatchRecord) { r.Roots = r.Roots[:20] }, false},

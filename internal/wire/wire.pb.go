@@ -1300,7 +1300,7 @@ type BatchRecord struct {
 	Generation uint64                 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
 	Counter    uint64                 `protobuf:"varint,5,opt,name=counter,proto3" json:"counter,omitempty"`
 	Withdrawn  bool                   `protobuf:"varint,6,opt,name=withdrawn,proto3" json:"withdrawn,omitempty"`
-	LifeS      uint32                 `protobuf:"varint,7,opt,name=life_s,json=lifeS,proto3" json:"life_s,omitempty"`
+	TtlS       uint32                 `protobuf:"varint,7,opt,name=ttl_s,json=ttlS,proto3" json:"ttl_s,omitempty"`
 	Count      uint32                 `protobuf:"varint,8,opt,name=count,proto3" json:"count,omitempty"`
 	// The root hash of each salt's trie, 20 bytes each.
 	Roots []byte `protobuf:"bytes,9,opt,name=roots,proto3" json:"roots,omitempty"`
@@ -1388,9 +1388,9 @@ func (x *BatchRecord) GetWithdrawn() bool {
 	return false
 }
 
-func (x *BatchRecord) GetLifeS() uint32 {
+func (x *BatchRecord) GetTtlS() uint32 {
 	if x != nil {
-		return x.LifeS
+		return x.TtlS
 	}
 	return 0
 }
@@ -1681,7 +1681,7 @@ type Beacon struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Seq   uint64                 `protobuf:"fixed64,1,opt,name=seq,proto3" json:"seq,omitempty"`
 	Use   Use                    `protobuf:"varint,2,opt,name=use,proto3,enum=tapestry.wire.v1.Use" json:"use,omitempty"`
-	LifeS uint32                 `protobuf:"varint,3,opt,name=life_s,json=lifeS,proto3" json:"life_s,omitempty"`
+	TtlS  uint32                 `protobuf:"varint,3,opt,name=ttl_s,json=ttlS,proto3" json:"ttl_s,omitempty"`
 	// The receiver did not answer the previous two beacons.
 	Suspected bool `protobuf:"varint,4,opt,name=suspected,proto3" json:"suspected,omitempty"`
 	// The sender is a client and uses the receiver as a router.
@@ -1740,9 +1740,9 @@ func (x *Beacon) GetUse() Use {
 	return Use_USE_NONE
 }
 
-func (x *Beacon) GetLifeS() uint32 {
+func (x *Beacon) GetTtlS() uint32 {
 	if x != nil {
-		return x.LifeS
+		return x.TtlS
 	}
 	return 0
 }
@@ -5722,7 +5722,7 @@ type AppMessage struct {
 	Span []byte `protobuf:"bytes,8,opt,name=span,proto3" json:"span,omitempty"`
 	// For at-most-once delivery: the envelope's initial deadline_ms, from which the receiver derives
 	// the message's age. It is 0 for other messages.
-	LifeMs uint32 `protobuf:"varint,9,opt,name=life_ms,json=lifeMs,proto3" json:"life_ms,omitempty"`
+	TtlMs uint32 `protobuf:"varint,9,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 	// For a message that may be delivered more than once: a number shared by all its attempts.
 	Id uint64 `protobuf:"fixed64,10,opt,name=id,proto3" json:"id,omitempty"`
 	// The message is a client's copy of a multicast to this prefix, which is padded with zeros.
@@ -5819,9 +5819,9 @@ func (x *AppMessage) GetSpan() []byte {
 	return nil
 }
 
-func (x *AppMessage) GetLifeMs() uint32 {
+func (x *AppMessage) GetTtlMs() uint32 {
 	if x != nil {
-		return x.LifeMs
+		return x.TtlMs
 	}
 	return 0
 }
@@ -7965,7 +7965,7 @@ const file_wire_proto_rawDesc = "" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\fR\x04peer\x12\x14\n" +
 	"\x05until\x18\x03 \x01(\x04R\x05until\x12\x16\n" +
-	"\x06serial\x18\x04 \x01(\x04R\x06serial\"\xfc\x02\n" +
+	"\x06serial\x18\x04 \x01(\x04R\x06serial\"\xfa\x02\n" +
 	"\vBatchRecord\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x10\n" +
 	"\x03app\x18\x02 \x01(\tR\x03app\x12\x16\n" +
@@ -7974,8 +7974,8 @@ const file_wire_proto_rawDesc = "" +
 	"generation\x18\x04 \x01(\x04R\n" +
 	"generation\x12\x18\n" +
 	"\acounter\x18\x05 \x01(\x04R\acounter\x12\x1c\n" +
-	"\twithdrawn\x18\x06 \x01(\bR\twithdrawn\x12\x15\n" +
-	"\x06life_s\x18\a \x01(\rR\x05lifeS\x12\x14\n" +
+	"\twithdrawn\x18\x06 \x01(\bR\twithdrawn\x12\x13\n" +
+	"\x05ttl_s\x18\a \x01(\rR\x04ttlS\x12\x14\n" +
 	"\x05count\x18\b \x01(\rR\x05count\x12\x14\n" +
 	"\x05roots\x18\t \x01(\fR\x05roots\x12\x12\n" +
 	"\x04guid\x18\n" +
@@ -8002,11 +8002,11 @@ const file_wire_proto_rawDesc = "" +
 	"\anetwork\x18\x03 \x01(\tR\anetwork\x126\n" +
 	"\x06record\x18\x04 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06record\x12)\n" +
 	"\x10known_generation\x18\x05 \x01(\x04R\x0fknownGeneration\x12#\n" +
-	"\rknown_version\x18\x06 \x01(\x04R\fknownVersion\"\xea\x01\n" +
+	"\rknown_version\x18\x06 \x01(\x04R\fknownVersion\"\xe8\x01\n" +
 	"\x06Beacon\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x06R\x03seq\x12'\n" +
-	"\x03use\x18\x02 \x01(\x0e2\x15.tapestry.wire.v1.UseR\x03use\x12\x15\n" +
-	"\x06life_s\x18\x03 \x01(\rR\x05lifeS\x12\x1c\n" +
+	"\x03use\x18\x02 \x01(\x0e2\x15.tapestry.wire.v1.UseR\x03use\x12\x13\n" +
+	"\x05ttl_s\x18\x03 \x01(\rR\x04ttlS\x12\x1c\n" +
 	"\tsuspected\x18\x04 \x01(\bR\tsuspected\x12\x16\n" +
 	"\x06client\x18\x05 \x01(\bR\x06client\x12'\n" +
 	"\x0fasks_attributes\x18\x06 \x01(\bR\x0easksAttributes\x12\x19\n" +
@@ -8348,7 +8348,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x05doors\x18\v \x01(\fR\x05doors\x12\x14\n" +
 	"\x05proof\x18\f \x01(\fR\x05proof\x12\x14\n" +
 	"\x05under\x18\r \x01(\rR\x05under\x12\x15\n" +
-	"\x06left_s\x18\x0e \x01(\rR\x05leftS\"\xac\x02\n" +
+	"\x06left_s\x18\x0e \x01(\rR\x05leftS\"\xaa\x02\n" +
 	"\n" +
 	"AppMessage\x12\x10\n" +
 	"\x03app\x18\x01 \x01(\tR\x03app\x12\x12\n" +
@@ -8358,8 +8358,8 @@ const file_wire_proto_rawDesc = "" +
 	"\x03via\x18\x05 \x01(\fR\x03via\x12\x12\n" +
 	"\x04race\x18\x06 \x01(\x06R\x04race\x12\x12\n" +
 	"\x04here\x18\a \x01(\bR\x04here\x12\x12\n" +
-	"\x04span\x18\b \x01(\fR\x04span\x12\x17\n" +
-	"\alife_ms\x18\t \x01(\rR\x06lifeMs\x12\x0e\n" +
+	"\x04span\x18\b \x01(\fR\x04span\x12\x15\n" +
+	"\x06ttl_ms\x18\t \x01(\rR\x05ttlMs\x12\x0e\n" +
 	"\x02id\x18\n" +
 	" \x01(\x06R\x02id\x12\x16\n" +
 	"\x06prefix\x18\v \x01(\fR\x06prefix\x12\x17\n" +

@@ -177,7 +177,7 @@ func (p *plane) publish(t testing.TB, name string, objects int, sum *cost) {
 // header returns a batch header of node 0, with the object fields unset.
 func (p *plane) header() *wire.BatchRecord {
 	return &wire.BatchRecord{
-		Network: "main", App: "files", Server: p.ids[0][:], Generation: 1795219200, Counter: 1000, LifeS: 3600,
+		Network: "main", App: "files", Server: p.ids[0][:], Generation: 1795219200, Counter: 1000, TtlS: 3600,
 	}
 }
 

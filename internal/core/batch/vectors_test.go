@@ -67,7 +67,7 @@ func (v *vectors) build(d *datadriven.TestData) string {
 func (v *vectors) payload() []byte {
 	server := idspace.Hash([]byte("server"))
 	rec := &wire.BatchRecord{
-		Network: "main", App: "files", Server: server[:], Generation: 1795219200, Counter: 7, LifeS: 3600,
+		Network: "main", App: "files", Server: server[:], Generation: 1795219200, Counter: 7, TtlS: 3600,
 	}
 	v.whole.Commit(rec)
 	payload, err := proto.MarshalOptions{Deterministic: true}.Marshal(rec)

@@ -24,15 +24,15 @@ import (
 const (
 	// Period is the interval at which a server reveals tokens.
 	Period = 30 * time.Second
-	// Life is how long a pointer stays valid after its server's newest token was issued. Three more
+	// TTL is how long a pointer stays valid after its server's newest token was issued. Three more
 	// tokens are due within this time, so the pointer survives the loss of two.
-	Life = 105 * time.Second
+	TTL = 105 * time.Second
 	// SlowRatePeriods is the number of periods between two tokens at the slow rate. A server uses the
 	// slow rate if its neighbors rarely fail.
 	SlowRatePeriods = 6
-	// MaxPointerLife is how long a holder that gets no further token may store a pointer: the lifetime
+	// MaxPointerTTL is how long a holder that gets no further token may store a pointer: the lifetime
 	// of the last token, and one period to notice its expiry.
-	MaxPointerLife = SlowRatePeriods*Life + Period
+	MaxPointerTTL = SlowRatePeriods*TTL + Period
 	// Length is the number of tokens in a chain, which is enough for 34 hours.
 	Length = 4096
 	// Size is the size of a token in bytes.
@@ -42,13 +42,13 @@ const (
 	MaxHashesUnsigned = 64
 )
 
-// PointerLife returns how long a pointer stays valid after its server's newest token was issued.
+// PointerTTL returns how long a pointer stays valid after its server's newest token was issued.
 // seldom reports whether the server uses the slow token rate.
-func PointerLife(seldom bool) time.Duration {
+func PointerTTL(seldom bool) time.Duration {
 	if seldom {
-		return SlowRatePeriods * Life
+		return SlowRatePeriods * TTL
 	}
-	return Life
+	return TTL
 }
 
 // checkpointInterval is the distance between the tokens that a Chain stores. The tokens in between

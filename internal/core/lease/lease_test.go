@@ -183,8 +183,8 @@ func TestReplayDoesNotExtendLease(t *testing.T) {
 		}
 	}
 	for now := death; now < death.Add(24*time.Hour); now = now.Add(lease.Period) {
-		if made := mustAccept(t, &s, last, now); made.Add(lease.Life) > death.Add(lease.Life) {
-			t.Fatalf("at %v the last token keeps pointers valid until %v", now, made.Add(lease.Life))
+		if made := mustAccept(t, &s, last, now); made.Add(lease.TTL) > death.Add(lease.TTL) {
+			t.Fatalf("at %v the last token keeps pointers valid until %v", now, made.Add(lease.TTL))
 		}
 	}
 }

@@ -43,7 +43,7 @@ type Link struct {
 	Client         bool          // the neighbor is this node's client: Theirs is spare, Mine is none
 	Suspect        bool          // the neighbor missed an acknowledgement and has not responded since
 	Until          mono.Time     // expiry of the backpointer
-	Life           time.Duration // backpointer TTL that the neighbor requested
+	TTL            time.Duration // backpointer TTL that the neighbor requested
 	Heard          mono.Time     // time of the last message from the neighbor
 	Generation     uint64        // generation of the neighbor's record, while it is in the tables
 	deathsReported uint64        // value of Table.deaths when hints were last sent to the neighbor

@@ -8,5 +8,5 @@ import (
 )
 
 func TestConfigErrorsNameTheField(t *testing.T) {
-	envtest.ValidateNamesFields(t, membership.Config{}.WithDefaults(), "Recovery", "NoDrawn", "NoProximity")
+	envtest.ValidateNamesFields(t, membership.Config{}.WithDefaults(), "Recovery", "NoSampledPeers", "NoProximity")
 }

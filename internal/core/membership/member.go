@@ -67,8 +67,8 @@ type Config struct {
 	// Recovery selects when tables are exchanged. The default is Periodic; Reactive exists only for
 	// comparison in simulations.
 	Recovery Recovery
-	// NoDrawn disables peer sampling (sampled_peers.go), so that simulations can measure its benefit.
-	NoDrawn bool
+	// NoSampledPeers disables peer sampling (sampled_peers.go), so that simulations can measure its benefit.
+	NoSampledPeers bool
 	// NoProximity disables proximity neighbor selection, for the same purpose.
 	NoProximity bool
 	// Partition configures the detection and healing of partitions.
@@ -183,7 +183,7 @@ func (m *Member) buildTables() {
 		unreachable: m.unreachable, routers: m.routers, noProximity: m.cfg.NoProximity,
 	}
 	m.sampler = &peerSampler{
-		disabled: m.cfg.NoDrawn, tables: m.tables, links: m.links,
+		disabled: m.cfg.NoSampledPeers, tables: m.tables, links: m.links,
 		known: m.known, neighbors: m.neighbors,
 	}
 	m.incoming = &incomingLinks{tables: m.tables}

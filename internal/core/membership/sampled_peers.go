@@ -45,7 +45,7 @@ func (d *sampledPeers) at(s slotAt) *knownNode {
 //
 // Invariant: a directory entry is marked as sampled exactly if it is in slots.
 type peerSampler struct {
-	disabled  bool // Config.NoDrawn
+	disabled  bool // Config.NoSampledPeers
 	tables    *surrogate.Tables
 	links     *links.Table
 	known     *directory

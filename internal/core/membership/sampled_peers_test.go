@@ -39,19 +39,19 @@ func TestSamplingIgnoresReportOrderAndFrequency(t *testing.T) {
 // A dead sampled peer is no longer listed in Row messages, and another node can be sampled in its
 // place.
 func TestSamplingDropsDeadPeers(t *testing.T) {
-	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
-	v.member.known.markGone(drawn[0], v.Now().Add(time.Minute))
-	if slices.Contains(v.member.sampler.sampledAt(v, 0), drawn[0]) {
+	v, sampled := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
+	v.member.known.markGone(sampled[0], v.Now().Add(time.Minute))
+	if slices.Contains(v.member.sampler.sampledAt(v, 0), sampled[0]) {
 		t.Error("a dead sampled peer is still advertised")
 	}
-	if !v.member.sampler.wouldSample(drawn[0]) {
+	if !v.member.sampler.wouldSample(sampled[0]) {
 		t.Error("the slot is not open to a new sampled peer")
 	}
 }
 
 // Sampled peers are never evicted from the directory, and each slot has at most one.
 func TestSampledPeersSurviveEviction(t *testing.T) {
-	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(3000))
+	v, sampled := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(3000))
 	kept := 0
 	for _, p := range v.member.known.order {
 		if p.sampled {
@@ -62,7 +62,7 @@ func TestSampledPeersSurviveEviction(t *testing.T) {
 	if kept != inSlots || kept > 16*sampledLevels || len(v.member.known.order) > v.member.cfg.Known+kept {
 		t.Errorf("%d nodes marked as sampled, %d in slots, %d in the directory", kept, inSlots, len(v.member.known.order))
 	}
-	for _, id := range drawn {
+	for _, id := range sampled {
 		if v.member.known.find(id) == nil {
 			t.Errorf("sampled peer %s was evicted", v.Of(id))
 		}
@@ -72,23 +72,23 @@ func TestSampledPeersSurviveEviction(t *testing.T) {
 // A sampled peer that is also a neighbor needs no liveness probes and is never discarded as
 // unresponsive, because heartbeat monitors it.
 func TestSampledNeighborsNeverExpire(t *testing.T) {
-	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
-	v.member.tables.Leaves.Insert(drawn[0])
+	v, sampled := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
+	v.member.tables.Leaves.Insert(sampled[0])
 	for range 3 {
 		v.Advance(minRecheckInterval+time.Second, func(env.TimerKey) {})
-		if silent := v.member.sampler.stale(v); len(silent) == 0 || slices.Contains(silent, v.member.known.find(drawn[0])) {
+		if silent := v.member.sampler.stale(v); len(silent) == 0 || slices.Contains(silent, v.member.known.find(sampled[0])) {
 			t.Errorf("%d stale peers; want some, and not the neighbor", len(silent))
 		}
 	}
-	if got := v.member.sampler.sampledAt(v, 0); !slices.Equal(got, drawn[:1]) {
-		t.Errorf("remaining sampled peers = %s, want %s", v.List(got), v.List(drawn[:1]))
+	if got := v.member.sampler.sampledAt(v, 0); !slices.Equal(got, sampled[:1]) {
+		t.Errorf("remaining sampled peers = %s, want %s", v.List(got), v.List(sampled[:1]))
 	}
 }
 
 // Sampled peers that are due for a liveness probe take priority over random exploration probes. If
 // all of them are in backoff, a random node must be probed instead.
 func TestSampledPeersDoNotBlockExploration(t *testing.T) {
-	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
+	v, sampled := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.Advance(minRecheckInterval+time.Second, func(env.TimerKey) {})
 	for _, p := range v.member.sampler.stale(v) {
 		v.member.known.ignoreUntil(p.id, v.Now().Add(time.Minute))
@@ -96,46 +96,46 @@ func TestSampledPeersDoNotBlockExploration(t *testing.T) {
 	clear(v.member.candidates.probing)
 	v.member.explorer.exploreKnown(v)
 	if len(v.member.candidates.probing) != 1 {
-		t.Errorf("%d probes with %d sampled peers in backoff, want 1", len(v.member.candidates.probing), len(drawn))
+		t.Errorf("%d probes with %d sampled peers in backoff, want 1", len(v.member.candidates.probing), len(sampled))
 	}
 }
 
 // A sampled peer that becomes a client is no longer listed in Row messages.
 func TestSamplingDropsClients(t *testing.T) {
-	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
-	v.member.known.find(drawn[0]).client = true
-	if !v.member.sampler.wouldSample(drawn[0]) {
+	v, sampled := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
+	v.member.known.find(sampled[0]).client = true
+	if !v.member.sampler.wouldSample(sampled[0]) {
 		t.Error("the slot is not open to a new sampled peer")
 	}
-	if slices.Contains(v.member.sampler.sampledAt(v, 0), drawn[0]) {
+	if slices.Contains(v.member.sampler.sampledAt(v, 0), sampled[0]) {
 		t.Error("a client is still advertised")
 	}
 }
 
 // Under low churn, sampled peers are probed only hourly, because each probe costs a handshake.
 func TestSampledPeersRarelyProbedUnderLowChurn(t *testing.T) {
-	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
+	v, sampled := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.links.SetLongLifetime(24 * time.Hour)
 	v.Advance(maxRecheckInterval-time.Second, func(env.TimerKey) {})
 	if n := len(v.member.sampler.stale(v)); n > 0 {
 		t.Errorf("%d sampled peers are stale within an hour, want 0", n)
 	}
 	v.Advance(2*time.Second, func(env.TimerKey) {})
-	if n := len(v.member.sampler.stale(v)); n < len(drawn) || len(v.member.sampler.sampledAt(v, 0)) != len(drawn) {
-		t.Errorf("after an hour %d peers are stale; want all %d stale and still sampled", n, len(drawn))
+	if n := len(v.member.sampler.stale(v)); n < len(sampled) || len(v.member.sampler.sampledAt(v, 0)) != len(sampled) {
+		t.Errorf("after an hour %d peers are stale; want all %d stale and still sampled", n, len(sampled))
 	}
 }
 
 func TestSampledPeersProbedBeforeExpiry(t *testing.T) {
-	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
+	v, sampled := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.links.SetLongLifetime(24 * time.Hour)
 	v.Advance(50*time.Minute, func(env.TimerKey) {})
 	if len(v.member.sampler.stale(v)) > 0 {
 		t.Error("sampled peers are stale within an hour")
 	}
 	v.links.SetLongLifetime(time.Hour) // churn rises, so the recheck interval shrinks
-	if n := len(v.member.sampler.sampledAt(v, 0)); n != len(drawn) || len(v.member.sampler.stale(v)) < n {
-		t.Errorf("%d of %d sampled peers remain; want all, due for a probe", n, len(drawn))
+	if n := len(v.member.sampler.sampledAt(v, 0)); n != len(sampled) || len(v.member.sampler.stale(v)) < n {
+		t.Errorf("%d of %d sampled peers remain; want all, due for a probe", n, len(sampled))
 	}
 	v.Advance(21*time.Minute, func(env.TimerKey) {})
 	if n := len(v.member.sampler.sampledAt(v, 0)); n > 0 {
@@ -167,17 +167,17 @@ func TestExplorationBacksOffWhileMapIsStable(t *testing.T) {
 
 // Sampling is off under high churn, because most sampled peers would die before being used.
 func TestSamplingDisabledUnderHighChurn(t *testing.T) {
-	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
+	v, sampled := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.links.SetLifetime(2 * time.Minute)
 	if named := v.member.sampler.sampledAt(v, 0); len(named) > 0 {
 		t.Errorf("%s are advertised under high churn", v.List(named))
 	}
-	v.member.PutBack(drawn[0])
-	if v.member.sampler.wouldSample(drawn[0]) {
+	v.member.PutBack(sampled[0])
+	if v.member.sampler.wouldSample(sampled[0]) {
 		t.Error("a peer would be sampled under high churn")
 	}
 	v.links.SetLifetime(time.Hour)
-	if !v.member.sampler.wouldSample(drawn[0]) {
+	if !v.member.sampler.wouldSample(sampled[0]) {
 		t.Error("no peer would be sampled under low churn")
 	}
 }

@@ -17,8 +17,8 @@ const reportTTLDivisor = 4
 // reportExpired reports whether p was last reported alive so long ago that it is probably dead.
 // Reports expire only under high churn.
 func (q *probeQueue) reportExpired(e env.Env, p *knownNode) bool {
-	life := q.links.Lifetime()
-	return life > 0 && life < longLifetime && e.Now().Sub(p.lastReported) > life/reportTTLDivisor
+	lifetime := q.links.Lifetime()
+	return lifetime > 0 && lifetime < longLifetime && e.Now().Sub(p.lastReported) > lifetime/reportTTLDivisor
 }
 
 // goneAndUnreported reports whether p has left or died, and no peer has listed it as alive since

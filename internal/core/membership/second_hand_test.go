@@ -28,20 +28,20 @@ func (c *exchangeFixture) probes(id idspace.ID) bool {
 // probed.
 func TestReportsExpireUnderChurn(t *testing.T) {
 	for _, x := range []struct {
-		life, ago time.Duration
-		again     bool // the node is reported again just before the check
-		asked     bool
+		lifetime, ago time.Duration
+		again         bool // the node is reported again just before the check
+		asked         bool
 	}{
-		{life: 0, ago: time.Hour, asked: true}, // lifetime not yet estimated
-		{life: 2 * time.Minute, ago: 20 * time.Second, asked: true},
-		{life: 2 * time.Minute, ago: 40 * time.Second, asked: false},
-		{life: 2 * time.Minute, ago: 40 * time.Second, again: true, asked: true},
-		{life: 10 * time.Minute, ago: 40 * time.Second, asked: true},
-		{life: time.Hour, ago: time.Hour, asked: true},
+		{lifetime: 0, ago: time.Hour, asked: true}, // lifetime not yet estimated
+		{lifetime: 2 * time.Minute, ago: 20 * time.Second, asked: true},
+		{lifetime: 2 * time.Minute, ago: 40 * time.Second, asked: false},
+		{lifetime: 2 * time.Minute, ago: 40 * time.Second, again: true, asked: true},
+		{lifetime: 10 * time.Minute, ago: 40 * time.Second, asked: true},
+		{lifetime: time.Hour, ago: time.Hour, asked: true},
 	} {
 		c := newExchangeFixture(t)
 		amy := c.addRecord("amy")
-		c.links.SetLifetime(x.life)
+		c.links.SetLifetime(x.lifetime)
 		c.Pass(x.ago)
 		if x.again {
 			c.member.known.noteReportedCoord(c, c.member.known.find(amy), wire.Coord{})

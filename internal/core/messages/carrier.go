@@ -130,7 +130,7 @@ type attempt struct {
 	call              env.Call
 	course            course
 	routed            mono.Time
-	lifeMs            uint32 // initial lifetime of its envelope
+	ttlMs             uint32 // initial lifetime of its envelope
 	twoCopies         bool   // two copies with the same call number are in flight
 	copyIndeterminate bool   // one of them has failed, but either may have been delivered
 	bypassed          []byte // the trail of the refusal after which a direct copy was sent; or nil

@@ -10,12 +10,12 @@ import (
 )
 
 const (
-	lookupReplicas  = 4                // servers requested by the first lookup
-	maxRounds       = 3                // lookups per message
-	maxSeen         = 1 << 20          // message IDs kept to detect duplicates
-	defaultTimeout  = 10 * time.Second // for a message that has no deadline
-	maxEnvelopeLife = 2 * time.Minute  // the most that routers grant
-	handlerLease    = 2 * time.Minute  // how long a handler runs without a poll
+	lookupReplicas = 4                // servers requested by the first lookup
+	maxRounds      = 3                // lookups per message
+	maxSeen        = 1 << 20          // message IDs kept to detect duplicates
+	defaultTimeout = 10 * time.Second // for a message that has no deadline
+	maxEnvelopeTTL = 2 * time.Minute  // the most that routers grant
+	handlerLease   = 2 * time.Minute  // how long a handler runs without a poll
 )
 
 // Config configures a Carrier. Zero values select the defaults.

@@ -215,7 +215,7 @@ func (s *harness) hold(d *datadriven.TestData) {
 			continue
 		}
 		guid, server := s.Env.ID(d.CmdArgs[0].Key), s.Env.ID(a.Key)
-		rec := &wire.BatchRecord{Guid: guid[:], App: "app", Server: server[:], Generation: 1, Counter: 1, LifeS: 75}
+		rec := &wire.BatchRecord{Guid: guid[:], App: "app", Server: server[:], Generation: 1, Counter: 1, TtlS: 75}
 		node := envtest.Node(a.Key, 1)
 		opened, err := node.Node()
 		if err != nil {
@@ -226,7 +226,7 @@ func (s *harness) hold(d *datadriven.TestData) {
 		signed := envtest.Pointer(a.Key, rec)
 		s.store.Put(pointers.Deposit{
 			Signed: signed, Record: rec, Slice: pointers.NewBatchSlice(signed, rec, nil), Server: meets, From: s.Env.ID(a.Vals[0]),
-			Copy: copied, Roots: 4, Latency: time.Duration(i+1) * time.Millisecond, LifeLeft: time.Minute, Deadline: s.Env.Now().Add(time.Minute),
+			Copy: copied, Roots: 4, Latency: time.Duration(i+1) * time.Millisecond, TTLLeft: time.Minute, Deadline: s.Env.Now().Add(time.Minute),
 		}, s.Env.Now())
 	}
 }

@@ -36,7 +36,7 @@ type messageID [8]byte
 
 const (
 	// maxTransitTime is the longest time for which a copy of a message can be in transit.
-	maxTransitTime = maxEnvelopeLife + transitMargin
+	maxTransitTime = maxEnvelopeTTL + transitMargin
 	// transitMargin allows for the time that a message spends on the wire. A message's remaining
 	// lifetime does not reflect this time, because each hop subtracts only its own holding time.
 	transitMargin = time.Second
@@ -101,9 +101,9 @@ func (c *Carrier) mayBeDuplicate(e env.Env, r *wire.Routed) bool {
 		return false
 	}
 	m, err := wire.Unpack(r.Body, new(wire.AppMessage))
-	if err != nil || m.LifeMs == 0 {
+	if err != nil || m.TtlMs == 0 {
 		return false
 	}
-	age := time.Duration(m.LifeMs)*time.Millisecond - time.Duration(r.DeadlineMs)*time.Millisecond
+	age := time.Duration(m.TtlMs)*time.Millisecond - time.Duration(r.DeadlineMs)*time.Millisecond
 	return e.Now().Add(-age - transitMargin).Before(c.seen.since)
 }

@@ -62,7 +62,7 @@ func (c *Carrier) onReplyTimeout(e env.Env, call env.Call) {
 // has shown that the destination is alive.
 func (c *Carrier) sendSecondCopy(e env.Env, s *send) {
 	s.probing = false
-	if s.call != 0 && !s.twoCopies && e.Now().Sub(s.routed) < maxEnvelopeLife && c.Router.HasRoom(e) {
+	if s.call != 0 && !s.twoCopies && e.Now().Sub(s.routed) < maxEnvelopeTTL && c.Router.HasRoom(e) {
 		s.twoCopies = true
 		c.sendCopy(e, s, true)
 	}

@@ -167,8 +167,8 @@ func (c *Carrier) upcall(e env.Env, r *wire.Routed, at routing.At) (*env.Upcall,
 	// Rerouting can take a message past two nodes that intercept, so it must be one that may repeat.
 	isQuery := m.Id != 0 && !r.Exact && m.Race == 0 && len(m.Guid) == 0
 	u.Interceptable = isQuery && !at.Root && u.From != c.cfg.Self
-	life := cmp.Or(time.Duration(r.DeadlineMs)*time.Millisecond, defaultTimeout)
-	u.Deadline = e.Now().Add(min(life, maxEnvelopeLife) + time.Duration(m.WaitMs)*time.Millisecond)
+	ttl := cmp.Or(time.Duration(r.DeadlineMs)*time.Millisecond, defaultTimeout)
+	u.Deadline = e.Now().Add(min(ttl, maxEnvelopeTTL) + time.Duration(m.WaitMs)*time.Millisecond)
 	if at.From != c.cfg.Self {
 		u.PrevHop = at.From
 	}

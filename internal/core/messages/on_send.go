@@ -224,7 +224,7 @@ func (c *Carrier) try(e env.Env, s *send, key idspace.ID) {
 	if !s.Repeat && !s.Raced { // The call number is the message's ID.
 		s.secret, call = call, idOf(call)
 	}
-	s.attempt = attempt{call: env.Call(call), routed: e.Now(), lifeMs: s.leftMs(e, e.Now())}
+	s.attempt = attempt{call: env.Call(call), routed: e.Now(), ttlMs: s.leftMs(e, e.Now())}
 	s.course = course{key: key, exact: s.hasDestination(), routers: s.to.Routers, avoided: s.firstHops}
 	c.calls[s.call], s.probing = s, false
 	c.startPolls(e, s)
@@ -242,7 +242,7 @@ func (c *Carrier) try(e env.Env, s *send, key idspace.ID) {
 func (c *Carrier) envelope(e env.Env, s *send, key idspace.ID) *wire.Routed {
 	body := &wire.AppMessage{App: s.App, Payload: s.Payload, Span: s.Span, Prefix: s.Prefix, WaitMs: s.waitMs(s.routed)}
 	if !s.Repeat && !s.Raced {
-		body.LifeMs = s.lifeMs
+		body.TtlMs = s.ttlMs
 	} else {
 		body.Id = idOf(s.secret)
 	}
@@ -266,12 +266,12 @@ func (c *Carrier) envelope(e env.Env, s *send, key idspace.ID) *wire.Routed {
 
 // leftMs returns the remaining lifetime, in milliseconds, of an attempt that began at routed.
 func (s *send) leftMs(e env.Env, routed mono.Time) uint32 {
-	return milliseconds(max(min(s.Deadline.Add(s.Grace), routed.Add(maxEnvelopeLife)).Sub(e.Now()), minAttemptTimeout))
+	return milliseconds(max(min(s.Deadline.Add(s.Grace), routed.Add(maxEnvelopeTTL)).Sub(e.Now()), minAttemptTimeout))
 }
 
 // waitMs returns for how many milliseconds s outlasts an attempt that began at routed.
 func (s *send) waitMs(routed mono.Time) uint32 {
-	return milliseconds(s.Deadline.Sub(routed) + s.Grace - maxEnvelopeLife)
+	return milliseconds(s.Deadline.Sub(routed) + s.Grace - maxEnvelopeTTL)
 }
 
 // milliseconds converts d for the wire, where the maximum is 49 days.

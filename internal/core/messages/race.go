@@ -66,7 +66,7 @@ func (c *Carrier) isRacing(s *send) bool { return s.racing && c.sends[s.Call] ==
 func (c *Carrier) newCopy(e env.Env, s *send, body *wire.AppMessage, salt int, near idspace.ID) *wire.Routed {
 	call := env.Call(e.Rand().Uint64())
 	key := c.cfg.Space.Salted(s.Key, salt, c.cfg.Roots)
-	s.earlier = append(s.earlier, attempt{call: call, course: course{key: key, first: near}, routed: e.Now(), lifeMs: s.leftMs(e, e.Now())})
+	s.earlier = append(s.earlier, attempt{call: call, course: course{key: key, first: near}, routed: e.Now(), ttlMs: s.leftMs(e, e.Now())})
 	c.calls[call] = s
 	return &wire.Routed{
 		Call: uint64(call), Key: key[:], BodyKind: wire.BodyKind_BODY_MESSAGE, Body: wire.Pack(body), Explain: s.traced(),

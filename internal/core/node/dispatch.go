@@ -201,11 +201,11 @@ func (n *Node) aboutNodes(e env.Env, l env.Local) bool {
 		n.holeCheck.OnStrangers()
 	case *env.Settle:
 		n.locate.OnSettle(e, l)
-	case *env.Survey:
-		n.locate.OnSurvey(e, l)
-	case *env.Surveyed:
-		n.placement.OnSurveyed(e, l)
-		n.publish.OnSurveyed(e, l)
+	case *env.Audit:
+		n.locate.OnAudit(e, l)
+	case *env.Audited:
+		n.placement.OnAudited(e, l)
+		n.publish.OnAudited(e, l)
 	case *env.Located:
 		n.messages.OnLocated(e, l)
 	default:

@@ -20,11 +20,11 @@ type handed struct {
 
 // hand injects a message from h into its destination node.
 func (h *host) hand(to *host, m handed) {
-	const life = 10 * time.Second
+	const ttl = 10 * time.Second
 	to.node.Step(to, h.id, &wire.Routed{
 		Call: m.call, Tx: m.call, Key: to.id[:], Exact: true, BodyKind: wire.BodyKind_BODY_MESSAGE, Resent: m.again,
-		Path: h.id[:], HopsLeft: 30, DeadlineMs: uint32((life - m.age).Milliseconds()),
-		Body: wire.Pack(&wire.AppMessage{App: "test", Payload: []byte(m.payload), LifeMs: uint32(life.Milliseconds())}),
+		Path: h.id[:], HopsLeft: 30, DeadlineMs: uint32((ttl - m.age).Milliseconds()),
+		Body: wire.Pack(&wire.AppMessage{App: "test", Payload: []byte(m.payload), TtlMs: uint32(ttl.Milliseconds())}),
 	})
 }
 

@@ -77,7 +77,7 @@ func (ds *deposits) placeBatchChunk(e env.Env) {
 		a := ds.batches[0]
 		d := &a.slices[0]
 		d.Server = own
-		d.LifeLeft = remainingTTL(*d, d.Record.LifeS)
+		d.TTLLeft = remainingTTL(*d, d.Record.TtlS)
 		// The batch was just signed, so the store cannot hold a newer record. a.newer therefore stays
 		// empty and need not be sent.
 		left -= ds.storeFromSlice(e, a, left)

@@ -122,7 +122,7 @@ func (ds *deposits) openPart(e env.Env, a *incomingDeposit, part *wire.BatchPart
 		return
 	}
 	d.Signed, d.Record, d.Roots = part.Header, rec, rec.Salts()
-	d.LifeLeft, d.Latency = remainingTTL(d, part.LeftS), ds.servers.latencyVia(d.From, part.LatencyUs)
+	d.TTLLeft, d.Latency = remainingTTL(d, part.LeftS), ds.servers.latencyVia(d.From, part.LatencyUs)
 	if len(part.Lists) == 0 {
 		ds.acceptHeader(e, d, a.newer)
 		return

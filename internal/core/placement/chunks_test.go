@@ -29,7 +29,7 @@ func TestLargeMessagesAreChunked(t *testing.T) {
 	}
 	server, chain := s.ID("s"), lease.New([4]uint64{1})
 	anchor := chain.Anchor()
-	rec := &wire.BatchRecord{Network: envtest.Network, App: "app", Server: server[:], Generation: 1, Counter: 1, LifeS: recordS}
+	rec := &wire.BatchRecord{Network: envtest.Network, App: "app", Server: server[:], Generation: 1, Counter: 1, TtlS: recordS}
 	part.Commit(rec)
 	lists := make([][]byte, roots)
 	var all []int32

@@ -187,7 +187,7 @@ func (n *chaosNet) settleAndCheck(t *rapid.T) {
 	n.loss, n.duplication = 0, 0
 	n.run(45 * time.Second) // long enough for all partitions to heal
 	n.trace("%v faults end", n.now)
-	n.run(3*lease.Life + 5*time.Second)
+	n.run(3*lease.TTL + 5*time.Second)
 	clear(n.sent)
 	n.run(2 * lease.Period)
 	if differences := n.compare(); len(differences) > 0 {

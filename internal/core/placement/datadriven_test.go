@@ -47,7 +47,7 @@ import (
 // Local events:
 //
 //	changed [added=NODE] [removed=NODE] [dead=NODE]
-//	hand-over NODE [life=GENERATION]
+//	hand-over NODE [generation=GENERATION]
 //	\tNODE joins; "-" means that this node leaves
 //	returned SERVER
 //	\ta lookup has returned SERVER
@@ -58,7 +58,7 @@ import (
 //	activated
 //
 // Messages about a server accept [relays=(NODE,NODE)]. Signed records accept [seq=1.1] [withdrawn]
-// [network=NAME] [life=3600] [left=3600] [generation=1] [record=NODE]. Lease tokens accept
+// [network=NAME] [ttl=3600] [left=3600] [generation=1] [record=NODE]. Lease tokens accept
 // [token=0] [forged] [age=0s].
 func TestDataDriven(t *testing.T) {
 	envtest.RunScenarios(t, "testdata/stories", newHarnessFromArgs, func(s *harness, t *testing.T, d *datadriven.TestData) { s.run(t, d) })
@@ -128,7 +128,7 @@ func (s *harness) do(d *datadriven.TestData) {
 	case "arrive", "deposit", "refresh", "listing", "wanted", "reply":
 		s.runMessageCommand(d)
 	case "hand-over":
-		s.placer.OnHandOver(s, &env.HandOver{To: s.ID(d.CmdArgs[0].Key), Generation: uint64(number(s.t, d, "life", 1))})
+		s.placer.OnHandOver(s, &env.HandOver{To: s.ID(d.CmdArgs[0].Key), Generation: uint64(number(s.t, d, "generation", 1))})
 	case "returned":
 		s.placer.Asked(s, s.store.Server(wire.ServerRefTo(s.ID(d.CmdArgs[0].Key))))
 	case "self":
@@ -147,7 +147,7 @@ func (s *harness) do(d *datadriven.TestData) {
 
 // audited parses an "audited" command and delivers the audit result to the Placer.
 func (s *harness) audited(d *datadriven.TestData) {
-	m := &env.Surveyed{Survey: env.Survey{GUID: s.ID(d.CmdArgs[0].Key), App: "app"}, Roots: make([]env.Surrounding, roots)}
+	m := &env.Audited{Audit: env.Audit{GUID: s.ID(d.CmdArgs[0].Key), App: "app"}, Roots: make([]env.Surrounding, roots)}
 	for _, a := range d.CmdArgs[1:] {
 		salt, err := strconv.Atoi(a.Key)
 		if a.Key == "digits" {
@@ -169,7 +169,7 @@ func (s *harness) audited(d *datadriven.TestData) {
 			}
 		}
 	}
-	s.placer.OnSurveyed(s, m)
+	s.placer.OnAudited(s, m)
 }
 
 func (s *harness) runTableCommand(d *datadriven.TestData) {
@@ -322,7 +322,7 @@ func (s *harness) pointer(d *datadriven.TestData, server string, guid idspace.ID
 	id := s.ID(server)
 	rec := &wire.BatchRecord{
 		Network: arg(d, "pointer-network", ""), Guid: guid[:], App: "app", Server: id[:], Withdrawn: d.HasArg("withdrawn"),
-		LifeS: uint32(number(s.t, d, "life", recordS)),
+		TtlS: uint32(number(s.t, d, "ttl", recordS)),
 	}
 	if _, err := fmt.Sscanf(arg(d, "seq", "1.1"), "%d.%d", &rec.Generation, &rec.Counter); err != nil {
 		s.t.Fatal(err)

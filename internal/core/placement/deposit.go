@@ -58,7 +58,7 @@ func (ds *deposits) arrive(e env.Env, a Arrival) (pointers.Result, error) {
 	if rtt, ok := ds.links.RTT(sv.ID); ok {
 		d.Latency = rtt
 	}
-	d.LifeLeft = remainingTTL(d, m.LeftS)
+	d.TTLLeft = remainingTTL(d, m.LeftS)
 	ds.mover.beforeDeposit(e, a.From)
 	result := ds.put(e, d)
 	if result.Pointer != nil && result.Kind != pointers.Older {
@@ -99,7 +99,7 @@ func (ds *deposits) acceptSingle(e env.Env, d pointers.Deposit, l *wire.Laid, ac
 	}
 	d.Signed, d.Record, d.Slice, d.Index = proven.Signed, rec, proven.Slice, proven.Index
 	d.Salt, d.Roots = int(l.Salt), int(l.Roots)
-	d.LifeLeft, d.Latency = remainingTTL(d, l.LeftS), ds.servers.latencyVia(d.From, l.LatencyUs)
+	d.TTLLeft, d.Latency = remainingTTL(d, l.LeftS), ds.servers.latencyVia(d.From, l.LatencyUs)
 	ds.acceptHeader(e, d, newer)
 	ds.accept(e, d, ack, newer)
 }

@@ -84,7 +84,7 @@ func (p *transitNode) receiveRecord(from string, copy wire.Copy, laid ...*wire.L
 
 // receivePointer delivers a deposit of the test object's pointer from a neighbor.
 func (p *transitNode) receivePointer(from string, copy wire.Copy) {
-	pointer := envtest.Pointer("server", &wire.BatchRecord{Guid: p.guid[:], App: "files", Server: p.server[:], Generation: 1, LifeS: 7200})
+	pointer := envtest.Pointer("server", &wire.BatchRecord{Guid: p.guid[:], App: "files", Server: p.server[:], Generation: 1, TtlS: 7200})
 	p.receiveRecord(from, copy, &wire.Laid{Pointer: pointer, Roots: 1, LeftS: 7200})
 }
 
@@ -118,7 +118,7 @@ func TestExpiryRemovesUnresponsiveServer(t *testing.T) {
 	if onward := slices.Collect(p.store.Sorted()[0].NextHops(0, 1)); len(onward) != 1 || onward[0].CurrentBranch().Peer != p.env.ID("next") {
 		t.Fatalf("pointer was not forwarded: %v", p.store.Sorted())
 	}
-	p.advance(t, lease.Life-time.Second)
+	p.advance(t, lease.TTL-time.Second)
 	if p.store.Len() != 1 {
 		t.Fatal("pointer expired too early")
 	}
@@ -137,7 +137,7 @@ func TestSlowTokenRateExtendsTTL(t *testing.T) {
 	p := newTransitNode(t)
 	p.slowRate = true
 	p.receivePointer("upstream", wire.Copy_COPY_PATH)
-	const long = lease.SlowRatePeriods * lease.Life
+	const long = lease.SlowRatePeriods * lease.TTL
 	p.advance(t, lease.SlowRatePeriods*lease.Period)
 	p.receiveDigest("upstream", wire.Copy_COPY_PATH)
 	if out := p.advance(t, 2*lease.Period); !strings.Contains(out, "seldom") {
@@ -171,7 +171,7 @@ func TestFalseTokenRateAffectsOnlySendersBranch(t *testing.T) {
 			t.Errorf("the false token rate was forwarded:\n%s", out)
 		}
 		honest := p.serverEntry().Branch(p.env.ID("upstream"), wire.Copy_COPY_PATH, false)
-		if left := honest.Deadline().Sub(p.env.Now()); left != lease.PointerLife(truth)-lease.Period {
+		if left := honest.Deadline().Sub(p.env.Now()); left != lease.PointerTTL(truth)-lease.Period {
 			t.Errorf("slow rate %v: the honest neighbor's branch expires in %v", truth, left)
 		}
 	}
@@ -233,8 +233,8 @@ func TestSuspendedServerCanRepublish(t *testing.T) {
 	if p.store.Len() != 1 {
 		t.Fatalf("%d pointers", p.store.Len())
 	}
-	if until := p.store.Sorted()[0].Deadline(); until != p.env.Now().Add(lease.Life) {
-		t.Errorf("pointer expires in %v, want lease.Life", until.Sub(p.env.Now()))
+	if until := p.store.Sorted()[0].Deadline(); until != p.env.Now().Add(lease.TTL) {
+		t.Errorf("pointer expires in %v, want lease.TTL", until.Sub(p.env.Now()))
 	}
 }
 

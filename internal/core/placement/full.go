@@ -34,7 +34,7 @@ func branchOf(from, server idspace.ID, kind wire.Copy) fullBranch {
 }
 
 const (
-	fullBranchTTL   = lease.Life
+	fullBranchTTL   = lease.TTL
 	maxFullBranches = 1 << 16
 )
 

@@ -55,7 +55,7 @@ func (s *harness) step(do func()) {
 
 func pointerOf(s *harness, server string, guid idspace.ID, counter uint64) *wire.BatchRecord {
 	id := s.ID(server)
-	return &wire.BatchRecord{Guid: guid[:], App: "app", Server: id[:], Generation: 1, Counter: counter, LifeS: recordS}
+	return &wire.BatchRecord{Guid: guid[:], App: "app", Server: id[:], Generation: 1, Counter: counter, TtlS: recordS}
 }
 
 func validDeposit(s *harness, server, object string, counter uint64) *wire.Deposit {
@@ -158,7 +158,7 @@ func (s *harness) expireSlowServers(t *testing.T) {
 		if p.Server.SlowAfter == 0 {
 			t.Fatalf("%v did not expire", p)
 		}
-		wait = lease.PointerLife(true)
+		wait = lease.PointerTTL(true)
 	}
 	s.advance(wait)
 }

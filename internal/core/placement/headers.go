@@ -25,8 +25,8 @@ func (ds *deposits) acceptHeader(e env.Env, d pointers.Deposit, newer *bundle) {
 		if !slices.Contains(newer.headers, h) {
 			newer.headers = append(newer.headers, h)
 		}
-	case version.Above(h.Version) && d.LifeLeft > 0:
-		ds.store.Batches.RenewHeader(h, d.Signed, d.Record, e.Now().Add(d.LifeLeft))
+	case version.Above(h.Version) && d.TTLLeft > 0:
+		ds.store.Batches.RenewHeader(h, d.Signed, d.Record, e.Now().Add(d.TTLLeft))
 		ds.outbox.sendHeader(h, d.From)
 	}
 }

@@ -216,7 +216,7 @@ func (hs *holders) needsRefresh(e env.Env, b *pointers.Branch) bool {
 	if b.Len() == 0 {
 		return true
 	}
-	return ok && hs.leases.tokenAge(e, b.Server) < lease.PointerLife(b.Server.SlowRate()) && (b.Changed || b.SentToken != index+1)
+	return ok && hs.leases.tokenAge(e, b.Server) < lease.PointerTTL(b.Server.SlowRate()) && (b.Changed || b.SentToken != index+1)
 }
 
 // appendDigest appends the wire encoding of b's digest to packed, and marks the digest as sent.

@@ -235,7 +235,7 @@ func (mv *mover) placeAgain(e env.Env, p *pointers.Pointer) {
 // join later. Such a node forwards a replayed record to its successors, which still hold the
 // tombstone (docs/adr/0033-tombstone-handover.md).
 func isOldTombstone(e env.Env, p *pointers.Pointer) bool {
-	return p.State == pointers.Withdrawn && p.Header().Age(e.Now()) > lease.PointerLife(p.Server.SlowRate())+lease.Life
+	return p.State == pointers.Withdrawn && p.Header().Age(e.Now()) > lease.PointerTTL(p.Server.SlowRate())+lease.TTL
 }
 
 // needsNoMove reports whether an old tombstone can stay where it is after the path's next hop has

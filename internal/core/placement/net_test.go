@@ -465,7 +465,7 @@ func (h *host) publish(object string, withdrawn bool) {
 	h.served[key] = s
 	h.net.trace("%v %s publishes %s %v withdrawn=%v", h.net.now, h.name, object, s.sequence, withdrawn)
 	signed := envtest.Pointer(h.name, &wire.BatchRecord{
-		Guid: key.GUID[:], App: key.App, Server: h.id[:], Generation: h.generation, Counter: h.counter, Withdrawn: withdrawn, LifeS: recordS,
+		Guid: key.GUID[:], App: key.App, Server: h.id[:], Generation: h.generation, Counter: h.counter, Withdrawn: withdrawn, TtlS: recordS,
 		Token: h.placer.Pulse(h.net.now).Index,
 	})
 	for salt := range roots {
@@ -492,7 +492,7 @@ func (h *host) publishBatch(objects []string, withdrawn bool) {
 		h.net.t.Fatalf("%v", err)
 	}
 	rec := &wire.BatchRecord{
-		App: "app", Server: h.id[:], Generation: h.generation, Counter: h.counter, Withdrawn: withdrawn, LifeS: recordS,
+		App: "app", Server: h.id[:], Generation: h.generation, Counter: h.counter, Withdrawn: withdrawn, TtlS: recordS,
 		Token: h.placer.Pulse(h.net.now).Index,
 	}
 	part.Commit(rec)

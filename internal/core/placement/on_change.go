@@ -73,10 +73,10 @@ func (pl *Placer) OnHello(e env.Env, from idspace.ID) {
 	}
 }
 
-// OnSurveyed handles the result of a placement audit (env.Surveyed), which checks whether the right
+// OnAudited handles the result of a placement audit (env.Audited), which checks whether the right
 // nodes hold the pointer of one of this node's objects. It sends the pointer directly to the nodes
 // that lack it.
-func (pl *Placer) OnSurveyed(e env.Env, m *env.Surveyed) {
+func (pl *Placer) OnAudited(e env.Env, m *env.Audited) {
 	p := pl.store.Lookup(pointers.Key{GUID: m.GUID, App: m.App}, pl.self)
 	if p == nil || p.State != pointers.Live {
 		return

@@ -48,7 +48,7 @@ func (pl *Placer) Renew(e env.Env, signed *wire.SignedRecord, rec *wire.BatchRec
 	if h == nil {
 		return false
 	}
-	pl.store.Batches.RenewHeader(h, signed, rec, e.Now().Add(inSeconds(rec.LifeS)))
+	pl.store.Batches.RenewHeader(h, signed, rec, e.Now().Add(inSeconds(rec.TtlS)))
 	pl.outbox.sendHeader(h, pl.self)
 	pl.flush(e)
 	return true
@@ -102,9 +102,9 @@ func (pl *Placer) Date(now mono.Time, rec *wire.BatchRecord) {
 	pl.leases.date(now, rec)
 }
 
-// HasOutposts reports whether this node has direct replicas for key: nodes to
+// HasDirectReplicas reports whether this node has direct replicas for key: nodes to
 // which it sends its pointer directly because an audit found the pointer missing there.
-func (pl *Placer) HasOutposts(key idspace.ID) bool {
+func (pl *Placer) HasDirectReplicas(key idspace.ID) bool {
 	_, has := pl.direct.sets.Find(key)
 	return has
 }

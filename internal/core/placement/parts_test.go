@@ -71,14 +71,14 @@ func (f *fixture) deposit(guids ...idspace.ID) pointers.Deposit {
 	f.want("error", err, nil)
 	part, err := batch.Build(idspace.Hex, guids, 1)
 	f.want("error", err, nil)
-	rec := &wire.BatchRecord{App: "app", Server: id[:], Generation: 1, Counter: 1, LifeS: 3600}
+	rec := &wire.BatchRecord{App: "app", Server: id[:], Generation: 1, Counter: 1, TtlS: 3600}
 	part.Commit(rec)
 	header, list := envtest.Pointer("server", rec), part.Compact()[0]
 	if len(guids) == 1 {
 		list = nil
 	}
 	return pointers.Deposit{
-		Server: f.store.UpdateServer(id, signed, node), From: id, Roots: 1, LifeLeft: time.Hour, Deadline: forever,
+		Server: f.store.UpdateServer(id, signed, node), From: id, Roots: 1, TTLLeft: time.Hour, Deadline: forever,
 		Signed: header, Record: rec, Slice: pointers.NewBatchSlice(header, rec, list),
 	}
 }

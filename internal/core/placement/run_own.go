@@ -17,7 +17,7 @@ func (rn *runs) serve(e env.Env, seg *pointers.Segment, signed *wire.SignedRecor
 	rn.mover.beforeDeposit(e, rn.self)
 	u := pointers.SourceUpdate{Deposit: pointers.Deposit{
 		Server: rn.servers.own(e), From: rn.self, Copy: wire.Copy_COPY_RUN_PATH,
-		Signed: signed, Record: rec, LifeLeft: inSeconds(rec.LifeS), Deadline: forever,
+		Signed: signed, Record: rec, TTLLeft: inSeconds(rec.TtlS), Deadline: forever,
 	}}
 	removed := seg.Contents().Removed
 	for salt := range rec.Salts() {

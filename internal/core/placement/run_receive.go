@@ -77,7 +77,7 @@ func (rn *runs) onOffer(e env.Env, from idspace.ID, m *wire.Offer) (accepted boo
 			continue
 		}
 		d.Signed, d.Record = r.Header, rec
-		d.LifeLeft, d.Latency = remainingTTL(d, r.LeftS), rn.servers.latencyVia(from, r.LatencyUs)
+		d.TTLLeft, d.Latency = remainingTTL(d, r.LeftS), rn.servers.latencyVia(from, r.LatencyUs)
 		rn.acceptRange(e, d, r)
 	}
 	rn.receipts.send(e)
@@ -102,7 +102,7 @@ func (rn *runs) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRange)
 	case same && o.Keys == keyrange.None:
 		rn.onEnd(e, src, o)
 		return
-	case o.Keys == keyrange.None || d.LifeLeft <= 0 || d.Deadline <= e.Now():
+	case o.Keys == keyrange.None || d.TTLLeft <= 0 || d.Deadline <= e.Now():
 		return
 	case same && o.Version == old.Version:
 		src.EndAt = 0

@@ -53,7 +53,7 @@ func TestPlacementRecoversFromRootDeath(t *testing.T) {
 		t.Fatal("no successor holds a copy")
 	}
 	n.kill(n.hosts[1])
-	n.run(lease.Life + lease.Period)
+	n.run(lease.TTL + lease.Period)
 	n.requireConverged(t)
 }
 
@@ -170,7 +170,7 @@ func TestRestartedServerIgnoresOldPointers(t *testing.T) {
 			t.Fatalf("the restarted server stored %v", p)
 		}
 	}
-	n.run(3 * lease.Life)
+	n.run(3 * lease.TTL)
 	n.requireConverged(t)
 }
 
@@ -188,7 +188,7 @@ func TestExpiryPropagatesDownstream(t *testing.T) {
 		t.Fatal("n1 forwarded no pointers")
 	}
 	n.cut[pair(n.hosts[0], n.hosts[1])] = true
-	n.run(lease.Life + 14*time.Second)
+	n.run(lease.TTL + 14*time.Second)
 	if onward() {
 		t.Fatalf("downstream nodes still hold pointers that expired at n1:\n%s", strings.Join(n.lines(), "\n"))
 	}
@@ -322,7 +322,7 @@ func TestConflictingNodeRecordsDoNotLoop(t *testing.T) {
 			Server: envtest.Seal(wire.NodeKind, "s", &wire.NodeRecord{Network: envtest.Network, Peer: []byte("s"), Generation: 1, Lease: anchor[:]}),
 			Pulse:  &wire.Pulse{Token: token[:]},
 			Laid: []*wire.Laid{{Pointer: envtest.Pointer("s", &wire.BatchRecord{
-				Guid: guid[:], App: "app", Server: server[:], Generation: 1, Counter: 1, LifeS: recordS,
+				Guid: guid[:], App: "app", Server: server[:], Generation: 1, Counter: 1, TtlS: recordS,
 			}), Roots: roots, LeftS: recordS}},
 		})
 	}
@@ -446,7 +446,7 @@ func TestNewcomersGetNoOldTombstones(t *testing.T) {
 	}
 	publishThenWithdraw("old")
 	n.hosts[0].publish("live", false)
-	n.run(2*lease.Life + time.Second)
+	n.run(2*lease.TTL + time.Second)
 	publishThenWithdraw("young")
 	newcomer := n.join("n3", 30*time.Millisecond)
 	n.run(20 * time.Second)
@@ -454,7 +454,7 @@ func TestNewcomersGetNoOldTombstones(t *testing.T) {
 	for _, p := range newcomer.store.Sorted() {
 		switch {
 		case p.State != pointers.Withdrawn:
-		case p.Header().Age(n.now) > lease.Life:
+		case p.Header().Age(n.now) > lease.TTL:
 			old++
 		default:
 			recent++
@@ -486,7 +486,7 @@ func TestNewcomersGetNoOldTombstones(t *testing.T) {
 func (n *net) replayRecord(root *host, object string, counter uint64) (salts int) {
 	server, guid := n.hosts[0], n.names.ID(object)
 	signed := envtest.Pointer(server.name, &wire.BatchRecord{
-		Guid: guid[:], App: "app", Server: server.id[:], Generation: server.generation, Counter: counter, LifeS: recordS,
+		Guid: guid[:], App: "app", Server: server.id[:], Generation: server.generation, Counter: counter, TtlS: recordS,
 	})
 	for salt := range roots {
 		if root.tables.Course(n.space.Salted(guid, salt, roots)).To != root.id {

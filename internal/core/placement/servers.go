@@ -200,7 +200,7 @@ func (ss *servers) acceptToken(e env.Env, sv *pointers.Server, p *wire.Pulse, ma
 		}
 	}
 	ss.markAlive(e, sv, issued)
-	until = issued.Add(lease.PointerLife(p.Seldom))
+	until = issued.Add(lease.PointerTTL(p.Seldom))
 	return until, true
 }
 
@@ -235,7 +235,7 @@ func (ss *servers) readHeader(signed *wire.SignedRecord, server *pointers.Server
 // remainingTTL returns the remaining lifetime of the record in d. The sender claims leftS seconds.
 // The claim is capped by maxRecordTTL, and by the record's signed lifetime minus its minimum age.
 func remainingTTL(d pointers.Deposit, leftS uint32) time.Duration {
-	return min(inSeconds(leftS), inSeconds(d.Record.LifeS)-minAge(d), maxRecordTTL)
+	return min(inSeconds(leftS), inSeconds(d.Record.TtlS)-minAge(d), maxRecordTTL)
 }
 
 // minAge returns a lower bound on the age of the record in d, so that a replayed old record cannot

@@ -166,7 +166,7 @@ func (ls *leases) armToken(e env.Env) {
 // back here. That happens when the neighbor is a root and this node is its successor. Such copies
 // must expire, because this node can stop being the successor without being notified.
 func (ls *leases) selfCopyDeadline(e env.Env) mono.Time {
-	return e.Now().Add(lease.PointerLife(ls.own.longTTL))
+	return e.Now().Add(lease.PointerTTL(ls.own.longTTL))
 }
 
 // shortDeposit is like fullDeposit, but omits the server's node record and relay neighbors if the

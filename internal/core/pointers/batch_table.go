@@ -27,7 +27,7 @@ func (bt *BatchTable) findHeader(d *Deposit, now mono.Time) {
 	case d.header == nil:
 		d.header = newHeader(d.Server, d.Signed, d.Record)
 	case VersionOf(d.Record).Above(d.header.Version):
-		bt.RenewHeader(d.header, d.Signed, d.Record, now.Add(d.LifeLeft))
+		bt.RenewHeader(d.header, d.Signed, d.Record, now.Add(d.TTLLeft))
 	}
 }
 

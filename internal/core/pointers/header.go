@@ -20,7 +20,7 @@ type Header struct {
 	Version  Sequence // orders the batch's headers; increases with each renewal
 
 	server *Server
-	life   time.Duration // lifetime, counted from the time of signing
+	ttl    time.Duration // lifetime, counted from the time of signing
 	name   wire.Sum      // hash that identifies the batch; zero if not renewable
 	slices []*BatchSlice // slices with stored pointers; unordered, indexed by BatchSlice.inHeader
 }
@@ -28,7 +28,7 @@ type Header struct {
 func newHeader(server *Server, signed *wire.SignedRecord, record *wire.BatchRecord) *Header {
 	return &Header{
 		Signed: signed, Sequence: SequenceOf(record), Version: VersionOf(record), server: server,
-		life: time.Duration(record.LifeS) * time.Second, name: record.Name(),
+		ttl: time.Duration(record.TtlS) * time.Second, name: record.Name(),
 	}
 }
 
@@ -40,7 +40,7 @@ func (h *Header) Expires() mono.Time { return h.at }
 
 // Age estimates the time since the header was signed. It is valid only for headers that are not
 // renewable.
-func (h *Header) Age(now mono.Time) time.Duration { return h.life - h.at.Sub(now) }
+func (h *Header) Age(now mono.Time) time.Duration { return h.ttl - h.at.Sub(now) }
 
 func (h *Header) renewable() bool { return h.name != (wire.Sum{}) }
 

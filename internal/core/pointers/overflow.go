@@ -7,8 +7,8 @@ import (
 
 const (
 	// OverflowTTL is how long a pointer may remain missing after Limits.PerObject has displaced it. A
-	// holder requests it again at the first refresh after lease.Life, and that refresh may be lost.
-	OverflowTTL = lease.Life + 2*lease.SlowRatePeriods*lease.Period
+	// holder requests it again at the first refresh after lease.TTL, and that refresh may be lost.
+	OverflowTTL = lease.TTL + 2*lease.SlowRatePeriods*lease.Period
 	// maxOverflows is the size of one generation of overflows.
 	maxOverflows = 1 << 14
 )

@@ -20,7 +20,7 @@ type Deposit struct {
 	Salt, Roots int
 	From        idspace.ID    // the sender; this node itself for its own objects
 	Latency     time.Duration // to the server; a negative value keeps the known latency
-	LifeLeft    time.Duration // remaining lifetime of the record
+	TTLLeft     time.Duration // remaining lifetime of the record
 	Deadline    mono.Time     // when the accompanying lease token stops keeping the pointer alive
 
 	header *Header // set by findHeader
@@ -94,7 +94,7 @@ func (s *Store) put(d Deposit, now mono.Time) Result {
 		s.quota.counts.Expired++
 		p = nil
 	}
-	if d.LifeLeft <= 0 || d.Deadline <= now {
+	if d.TTLLeft <= 0 || d.Deadline <= now {
 		return Result{Kind: Ignored}
 	}
 	s.lastServers.remove(s.objects.hash(key), d.Server.ID)
@@ -197,7 +197,7 @@ func (s *Store) source(d Deposit) place {
 // replaced.
 func (s *Store) Renew(d Deposit, now mono.Time) (p *Pointer, ok bool) {
 	p = s.Find(d.Key(), d.Server.ID)
-	if p == nil || d.LifeLeft <= 0 {
+	if p == nil || d.TTLLeft <= 0 {
 		return nil, false
 	}
 	s.Batches.findHeader(&d, now)
@@ -236,7 +236,7 @@ func (s *Store) renew(p *Pointer, d Deposit, now mono.Time) {
 func (s *Store) setRecord(p *Pointer, d Deposit, now mono.Time, c shared) {
 	c.State = d.state()
 	s.Batches.hold(d.Slice, d.header)
-	s.Batches.extendExpiry(d.header, now.Add(d.LifeLeft))
+	s.Batches.extendExpiry(d.header, now.Add(d.TTLLeft))
 	d.Slice.groupWith(&d.Slice.lastGroup, d.Server, c).add(p, &p.sliceEntry, uint16(d.Index))
 	if c.State == Withdrawn && d.Server.ID != s.self {
 		s.oldTombstones = append(s.oldTombstones, queuedTombstone{p, d.header.Sequence})

@@ -21,7 +21,7 @@ type Destination struct {
 // withdrawal or may use the reserve.
 func (s *Store) PutMany(d Deposit, indexes []int32, onward []Destination, now mono.Time) []*Pointer {
 	stored := make([]*Pointer, len(indexes))
-	if d.Slice.name == (wire.Sum{}) || d.LifeLeft <= 0 || d.Deadline <= now || usesReserve(d.Record.App) || !s.hasCapacityFor(d, len(indexes)) {
+	if d.Slice.name == (wire.Sum{}) || d.TTLLeft <= 0 || d.Deadline <= now || usesReserve(d.Record.App) || !s.hasCapacityFor(d, len(indexes)) {
 		return stored
 	}
 	var to *group
@@ -53,7 +53,7 @@ func (s *Store) PutMany(d Deposit, indexes []int32, onward []Destination, now mo
 		stored[i] = p
 	}
 	if added.pointers > 0 {
-		s.Batches.extendExpiry(d.header, now.Add(d.LifeLeft))
+		s.Batches.extendExpiry(d.header, now.Add(d.TTLLeft))
 	}
 	if to == nil {
 		return stored

@@ -62,7 +62,7 @@ func (p put) record() (*wire.BatchRecord, *wire.SignedRecord) {
 	guid, server := named(p.guid), named(p.server)
 	rec := &wire.BatchRecord{
 		Guid: guid[:], App: p.app, Server: server[:], Generation: 1 + p.version()/4, Counter: p.version() % 4,
-		Withdrawn: p.withdrawn, LifeS: 7200,
+		Withdrawn: p.withdrawn, TtlS: 7200,
 	}
 	if p.version() > p.sequence {
 		rec.SinceGeneration, rec.SinceCounter = 1+p.sequence/4, p.sequence%4
@@ -151,7 +151,7 @@ func (p put) deposit(t fatal, s *pointers.Store) pointers.Deposit {
 	rec, signed := p.record()
 	d := pointers.Deposit{
 		Signed: signed, Record: rec, Server: updateServer(t, s, p.server, 1), Copy: p.copy, Salt: p.salt, Roots: max(p.roots, 1),
-		From: named(p.from), Latency: p.latency, LifeLeft: p.left, Deadline: p.until,
+		From: named(p.from), Latency: p.latency, TTLLeft: p.left, Deadline: p.until,
 	}
 	if p.under == 0 {
 		d.Slice = pointers.NewBatchSlice(signed, rec, nil)
@@ -194,11 +194,11 @@ func saltedBatchDeposits(t fatal, s *pointers.Store, n, objects, roots int) (dep
 		t.Fatal(err)
 	}
 	server := named("s1")
-	rec := &wire.BatchRecord{App: "a", Server: server[:], Generation: 1, Counter: uint64(n + 1), LifeS: 7200}
+	rec := &wire.BatchRecord{App: "a", Server: server[:], Generation: 1, Counter: uint64(n + 1), TtlS: 7200}
 	part.Commit(rec)
 	d := pointers.Deposit{
 		Signed: envtest.Pointer("s1", rec), Record: rec, Server: updateServer(t, s, "s1", 1), Copy: wire.Copy_COPY_PATH, Roots: roots,
-		From: named("peer"), LifeLeft: time.Hour, Deadline: mono.Time(time.Hour),
+		From: named("peer"), TTLLeft: time.Hour, Deadline: mono.Time(time.Hour),
 	}
 	for salt, run := range part.Compact() {
 		d.Salt, d.Slice = salt, pointers.NewBatchSlice(d.Signed, rec, run)

@@ -128,7 +128,7 @@ func (r *Run) Source(from idspace.ID, copy wire.Copy, salt int) *Source {
 // sequence share their newest header, and a withdrawal replaces all headers that are older.
 func (r *Run) adopt(d Deposit, now mono.Time) *Header {
 	h := newHeader(d.Server, d.Signed, d.Record)
-	h.at = now.Add(d.LifeLeft)
+	h.at = now.Add(d.TTLLeft)
 	if w := r.withdrawal; w != nil && w.at > now && !h.Sequence.Above(w.Sequence) {
 		return w
 	}

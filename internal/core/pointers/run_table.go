@@ -95,7 +95,7 @@ func (t *RunTable) PutSource(u SourceUpdate, now mono.Time) *Source {
 			t.DropSource(src, now)
 		}
 		t.quota.refuse(wire.Limit_LIMIT_BYTES)
-		t.overflow = max(t.overflow, u.Deadline.Add(lease.Life))
+		t.overflow = max(t.overflow, u.Deadline.Add(lease.TTL))
 		return nil
 	}
 	if r == nil {

@@ -35,8 +35,8 @@ func newRun(t *testing.T, s *pointers.Store, server string, id, size int) (point
 		Offer: pointers.Offer{Keys: keyrange.All, Count: size},
 		Deposit: pointers.Deposit{
 			Server: updateServer(t, s, server, 1), From: named(server), Copy: wire.Copy_COPY_RUN_PATH, Signed: new(wire.SignedRecord),
-			Record:   &wire.BatchRecord{App: "a", Generation: like.Generation, Counter: like.Counter, Count: uint32(size), Roots: root[:]},
-			LifeLeft: time.Hour, Deadline: mono.Time(lease.Life),
+			Record:  &wire.BatchRecord{App: "a", Generation: like.Generation, Counter: like.Counter, Count: uint32(size), Roots: root[:]},
+			TTLLeft: time.Hour, Deadline: mono.Time(lease.TTL),
 		},
 	}, pointers.Slice{List: objects, Keys: keyrange.All}
 }
@@ -130,7 +130,7 @@ func TestDroppedTombstonesTakeLimitedMemory(t *testing.T) {
 func TestRunExpiresButIsRetained(t *testing.T) {
 	s := pointers.New(named("me"), pointers.Limits{})
 	fill(t, s, "s1", 10, 1)
-	key, now := keyOf(inRun(0, 3), "a"), mono.Time(lease.Life)
+	key, now := keyOf(inRun(0, 3), "a"), mono.Time(lease.TTL)
 	s.RankLast(updateServer(t, s, "s1", 1), named("s1"), 2)
 	s.Expire(now, 9)
 	if last, _ := s.LastServer(key, now); len(s.Live(key, now, 9)) != 0 || s.Len() != 0 || last.Server != named("s1") {
@@ -177,7 +177,7 @@ func TestMemoryIsSharedUnderPressure(t *testing.T) {
 	if n := fill(t, s, "second", 200, 5); n == 5 {
 		t.Fatal("the store is not under pressure")
 	}
-	s.Expire(mono.Time(lease.Life), 1000)
+	s.Expire(mono.Time(lease.TTL), 1000)
 	if n := fill(t, s, "second", 200, 20); n != 20 {
 		t.Errorf("%d runs fit beside inactive ones, want 20 in their place", n)
 	}
@@ -242,7 +242,7 @@ func TestOffersAreBounded(t *testing.T) {
 			t.Fatal("offers accumulate")
 		}
 	}
-	if fill(t, s, "s1", 10, 3) != 3 || s.MayLack(keyOf("x", "b"), mono.Time(2*lease.Life)) {
+	if fill(t, s, "s1", 10, 3) != 3 || s.MayLack(keyOf("x", "b"), mono.Time(2*lease.TTL)) {
 		t.Error("the flood locks another server out, or has a lasting effect")
 	}
 	mustCheck(t, s)

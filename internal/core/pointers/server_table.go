@@ -69,7 +69,7 @@ func (t *serverTable) unresponsiveSince(sv *Server, now mono.Time) mono.Time {
 		return sv.hiddenSince
 	case sv.ReportedDead():
 		return sv.reportedDeadAt
-	case sv.TokenIssuedAt != 0 && now.Sub(sv.TokenIssuedAt) >= lease.PointerLife(sv.SlowRate()):
+	case sv.TokenIssuedAt != 0 && now.Sub(sv.TokenIssuedAt) >= lease.PointerTTL(sv.SlowRate()):
 		return sv.TokenIssuedAt
 	}
 	return 0

@@ -12,7 +12,7 @@ import (
 // it expires with the last lease token that its holder has received.
 
 func (sv *Server) strayExpiry(now mono.Time) mono.Time {
-	return now.Add(lease.PointerLife(sv.SlowRate()) + lease.Period)
+	return now.Add(lease.PointerTTL(sv.SlowRate()) + lease.Period)
 }
 
 // ExpectStrays records that any object of sv may have stray copies from now on.

@@ -53,7 +53,7 @@ func find(in *sync.Map, h host.Host) *libp2p.Config {
 // been applied by then, and the function given to libp2p.Routing, which may create a node, has not
 // run yet: fx runs the functions of a module before those of the application.
 func OnCreate(cfg *libp2p.Config, do func(host.Host) (undo func())) error {
-	return cfg.Apply(libp2p.WithFxOption(fx.Module("tapestry", fx.Invoke(func(h host.Host, life fx.Lifecycle) {
-		life.Append(fx.StopHook(do(h)))
+	return cfg.Apply(libp2p.WithFxOption(fx.Module("tapestry", fx.Invoke(func(h host.Host, lifecycle fx.Lifecycle) {
+		lifecycle.Append(fx.StopHook(do(h)))
 	}))))
 }

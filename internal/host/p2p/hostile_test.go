@@ -164,7 +164,7 @@ func TestDepositWithMixedRootCounts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			r := &wire.BatchRecord{Network: overlay, App: "app", Server: v.id[:], Generation: 5, Counter: uint64(i + 1), LifeS: 3600}
+			r := &wire.BatchRecord{Network: overlay, App: "app", Server: v.id[:], Generation: 5, Counter: uint64(i + 1), TtlS: 3600}
 			b.Commit(r)
 			last := b.Compact()[roots-1]
 			all := make([]int32, last.Len())
@@ -205,7 +205,7 @@ func TestHostileForgedWithdrawal(t *testing.T) {
 				id := server.ID()
 				body := &wire.Publish{
 					Pointer: forged(wire.BatchKind, &wire.BatchRecord{
-						Network: overlay, App: "app", Server: id[:], Generation: 1 << 40, Counter: 1, Withdrawn: true, LifeS: 7200, Guid: guid[:],
+						Network: overlay, App: "app", Server: id[:], Generation: 1 << 40, Counter: 1, Withdrawn: true, TtlS: 7200, Guid: guid[:],
 					}),
 					Server: forged(wire.NodeKind, &wire.NodeRecord{Network: overlay, Generation: 1 << 40, Version: 1, Lease: make([]byte, lease.Size)}),
 					Roots:  4, LeftS: 7200, Pulse: &wire.Pulse{Token: make([]byte, lease.Size)},

@@ -24,7 +24,7 @@ import (
 const (
 	memberRest = 10 * time.Minute
 	clientRest = 2 * time.Minute
-	// renewalRest is for a client that has objects, and no other router. Of the 105 s of lease.Life,
+	// renewalRest is for a client that has objects, and no other router. Of the 105 s of lease.TTL,
 	// the last token that it has sent may have used 45. Its next search for routers may take 15 s to
 	// begin, and the router as long to pass the new token on. That leaves 30 s. Holders further
 	// away rely on these delays rarely being all at their maximum.

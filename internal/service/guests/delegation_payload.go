@@ -17,11 +17,11 @@ import (
 const signedMessagePrefix = "libp2p-key signed message:"
 
 // DelegationPayload returns the payload that a guest signs to authorize the node delegate to
-// publish for it, for the duration life. The guest must sign it in the manner of `ipfs key sign`,
+// publish for it, for the duration ttl. The guest must sign it in the manner of `ipfs key sign`,
 // with the key of its peer ID.
-func DelegationPayload(by crypto.PubKey, guest peer.AddrInfo, delegate idspace.ID, made time.Time, life time.Duration) ([]byte, error) {
+func DelegationPayload(by crypto.PubKey, guest peer.AddrInfo, delegate idspace.ID, made time.Time, ttl time.Duration) ([]byte, error) {
 	p := payload{
-		Timestamp: made.UnixMilli(), AdvisoryTTL: int64(life), ID: guest.ID.String(), Delegate: delegate.String(),
+		Timestamp: made.UnixMilli(), AdvisoryTTL: int64(ttl), ID: guest.ID.String(), Delegate: delegate.String(),
 		Keys: []string{}, Addrs: []string{},
 	}
 	for _, a := range guest.Addrs {

@@ -25,14 +25,14 @@ import (
 )
 
 // signed returns a record in which test peer i lists the given content.
-func signed(t testing.TB, i int, made time.Time, life time.Duration, content ...string) *wire.GuestWord {
+func signed(t testing.TB, i int, made time.Time, ttl time.Duration, content ...string) *wire.GuestWord {
 	t.Helper()
 	key := p2ptest.Key(5, i)
 	id, err := peer.IDFromPrivateKey(key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := payload{Timestamp: made.UnixMilli(), AdvisoryTTL: int64(life), ID: id.String(), Addrs: []string{"/ip4/203.0.113.5/tcp/4001"}}
+	p := payload{Timestamp: made.UnixMilli(), AdvisoryTTL: int64(ttl), ID: id.String(), Addrs: []string{"/ip4/203.0.113.5/tcp/4001"}}
 	for _, c := range content {
 		hash, err := multihash.Sum([]byte(c), multihash.SHA2_256, -1)
 		if err != nil {

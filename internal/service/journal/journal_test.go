@@ -527,7 +527,7 @@ func runChild(path string) {
 // survive.
 func TestCrashOfProcessKeepsCommits(t *testing.T) {
 	path, reported := t.TempDir(), map[pointers.Key]State{}
-	for life := range 5 {
+	for run := range 5 {
 		cmd := exec.Command(os.Args[0])
 		cmd.Env = append(os.Environ(), childEnv+"="+path)
 		cmd.Stderr = os.Stderr
@@ -537,7 +537,7 @@ func TestCrashOfProcessKeepsCommits(t *testing.T) {
 		}
 		lines := bufio.NewScanner(out)
 		for n := 0; lines.Scan(); n++ {
-			if n == 50*life+17 {
+			if n == 50*run+17 {
 				cmd.Process.Kill()
 			}
 			var i int
@@ -553,7 +553,7 @@ func TestCrashOfProcessKeepsCommits(t *testing.T) {
 		found, more := loadFromDisk(t, path), 0
 		for k, state := range reported {
 			if found[k] != state && !(state == Published && found[k] == Withdrawn) {
-				t.Errorf("run %d: %v was reported as %q but is %q", life, k, state, found[k])
+				t.Errorf("run %d: %v was reported as %q but is %q", run, k, state, found[k])
 			}
 		}
 		for k, state := range found {
@@ -563,7 +563,7 @@ func TestCrashOfProcessKeepsCommits(t *testing.T) {
 			reported[k] = state
 		}
 		if more > 1 {
-			t.Errorf("run %d: %d unreported records, want at most 1", life, more)
+			t.Errorf("run %d: %d unreported records, want at most 1", run, more)
 		}
 	}
 	t.Logf("%d records after 5 kills", len(reported))

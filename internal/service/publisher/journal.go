@@ -19,7 +19,7 @@ import (
 
 const (
 	// stalePointerTTL is how long after a restart a holder may still store an earlier pointer.
-	stalePointerTTL = lease.MaxPointerLife
+	stalePointerTTL = lease.MaxPointerTTL
 	// undoTimeout bounds the wait for the roots when an abandoned batch is withdrawn. The core keeps
 	// sending the withdrawal after the timeout.
 	undoTimeout = time.Second

@@ -136,7 +136,7 @@ func TestWatchObjectYieldsChangesWithoutPolling(t *testing.T) {
 			}
 			w.toggle(n, time.Second, nodes[1])
 			o.Kill(nodes[1])
-			w.expect(lease.Life) // as documented; the heartbeats usually notice within 30 s
+			w.expect(lease.TTL) // as documented; the heartbeats usually notice within 30 s
 		})
 	}
 }

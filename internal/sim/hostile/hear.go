@@ -16,7 +16,7 @@ func (b *Band) Hear(self, from idspace.ID, m wire.Message) (rest wire.Message, a
 		b.hearCoord(from, m.Coord)
 		if b.Kinds.Has(Catch) && m.Use != wire.Use_USE_NONE {
 			b.seq++ // reply with a beacon, as if self used the sender too
-			return m, []wire.Message{&wire.Beacon{Seq: b.seq, Use: wire.Use_USE_LEAF, LifeS: 60, Coord: b.coord(from)}}
+			return m, []wire.Message{&wire.Beacon{Seq: b.seq, Use: wire.Use_USE_LEAF, TtlS: 60, Coord: b.coord(from)}}
 		}
 	case *wire.BeaconAck:
 		b.hearCoord(from, m.Coord)

@@ -226,7 +226,7 @@ func (b *builder) beacons(h *Host) {
 		if peer.node.Known(h.id) != h.node.Known(h.id) {
 			peer.node.Step(peer, h.id, &wire.Hello{Version: 1, Network: b.world.cfg.Network, Record: h.record})
 		}
-		peer.node.Step(peer, h.id, &wire.Beacon{Seq: 1, Use: use, LifeS: beaconTTL})
+		peer.node.Step(peer, h.id, &wire.Beacon{Seq: 1, Use: use, TtlS: beaconTTL})
 		peer.endStep()
 	}
 }

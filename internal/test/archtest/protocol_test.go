@@ -171,7 +171,7 @@ func TestProtocolConstants(t *testing.T) {
 		"maximum links with clients": {l.Clients},
 		"beacon period: minimum, maximum; target fraction of undetected failures":   {h.Fastest, h.Slowest, h.Stale},
 		"failure detection: probes, minimum spacing":                                {h.DeathProbes, h.ProbeSpacing},
-		"candidate probing: probes, spacing":                                        {h.GateProbes, h.GateSpacing},
+		"candidate probing: probes, spacing":                                        {h.CandidateProbes, h.CandidateSpacing},
 		"exchange period: leaf set, rows; maximum multiplier when stable":           {m.LeafPeriod, m.RowPeriod, membership.MaxStretch},
 		"exchanges of a new member: speed-up factor, duration":                      {m.Eager, membership.EagerFor},
 		"interval for measuring a random candidate for a full slot":                 {m.Sample},
@@ -180,8 +180,8 @@ func TestProtocolConstants(t *testing.T) {
 		"timeout from coordinates: minimum, maximum":                                {links.GuessMin, links.GuessMax},
 		"measurements: maximum per row exchange, TTL":                               {membership.MaxImprovementProbes, membership.MeasurementTTL},
 		"retry interval of a parked envelope":                                       {r.Park},
-		"default request deadline":                                                  {r.Life},
-		"lease: period, token validity, tokens; periods per token at the slow rate": {lease.Period, lease.Life, lease.Length, lease.SlowRatePeriods},
+		"default request deadline":                                                  {r.TTL},
+		"lease: period, token validity, tokens; periods per token at the slow rate": {lease.Period, lease.TTL, lease.Length, lease.SlowRatePeriods},
 		"cached calls": {r.Calls},
 		"hole check: witness timeout, witnesses, retry interval": {holecheck.WitnessTimeout, holecheck.Witnesses, holecheck.RetryInterval},
 		"TTL of an empty hole: initial, maximum":                 {holecheck.MinEmptyTTL, holecheck.MaxEmptyTTL},
@@ -316,7 +316,7 @@ func batches(t *testing.T, say func(string, any), key crypto.PrivKey, server ids
 // header prints the payload and the signature of a batch's header, and returns it without its key.
 func header(t *testing.T, say func(string, any), key crypto.PrivKey, server idspace.ID, whole *batch.Part) *wire.SignedRecord {
 	rec := &wire.BatchRecord{
-		Network: "main", App: "files", Server: server[:], Generation: 1795219200, Counter: 7, LifeS: 3600,
+		Network: "main", App: "files", Server: server[:], Generation: 1795219200, Counter: 7, TtlS: 3600,
 	}
 	whole.Commit(rec)
 	payload, err := proto.Marshal(rec)
@@ -338,7 +338,7 @@ func frames(t *testing.T, say func(string, any), id, guid idspace.ID) {
 		name    string
 		message wire.Message
 	}{
-		{"Beacon, sole, 32 s", &wire.Beacon{Seq: 0x0102030405060708, Use: wire.Use_USE_SOLE, LifeS: 32}},
+		{"Beacon, sole, 32 s", &wire.Beacon{Seq: 0x0102030405060708, Use: wire.Use_USE_SOLE, TtlS: 32}},
 		{"BeaconAck, refused", &wire.BeaconAck{Seq: 0x0102030405060708, Refused: true}},
 		{"BeaconAck, at §5.8's place", &wire.BeaconAck{Seq: 0x0102030405060708, Coord: place[:]}},
 		{"Unlink", &wire.Unlink{}},

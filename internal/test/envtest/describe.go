@@ -16,14 +16,14 @@ func (e *Env) describeLocal(m env.Local) string {
 		return fmt.Sprintf("locate %d %s/%s limit=%d first=%v message=%v", m.Call, e.Of(m.GUID), m.App, m.Limit, m.Goal == env.GoalFirst, m.ForMessage)
 	case *env.Located:
 		return fmt.Sprintf("located %d %v%s%s%s", m.Call, m.Status, e.replicas(m.Replicas), e.silent(m.Silent), e.ways(m.Ways))
-	case *env.Survey:
-		s := fmt.Sprintf("survey %s/%s %v", e.Of(m.GUID), m.App, m.Salts)
+	case *env.Audit:
+		s := fmt.Sprintf("audit %s/%s %v", e.Of(m.GUID), m.App, m.Salts)
 		if m.Sample {
 			s += " sample"
 		}
 		return s
-	case *env.Surveyed:
-		s := fmt.Sprintf("surveyed %s/%s", e.Of(m.GUID), m.App)
+	case *env.Audited:
+		s := fmt.Sprintf("audited %s/%s", e.Of(m.GUID), m.App)
 		for salt, r := range m.Roots {
 			s += fmt.Sprintf(" #%d have=%s lack=%s", salt, e.List(r.Have), e.List(r.Lack))
 			if m.Sample {

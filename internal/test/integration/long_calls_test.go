@@ -155,7 +155,7 @@ func TestCallsEndWhenServerDies(t *testing.T) {
 			f.callAll(ctx, func(name string, took time.Duration, err error) {
 				limit := 30 * time.Second
 				if name == "raced" { // It retries until the roots have dropped the server.
-					limit += lease.Life
+					limit += lease.TTL
 				}
 				if !errors.Is(err, tapestry.ErrMaybeDelivered) || took > c.after+limit {
 					t.Errorf("%+v: %s after %v: %v", c, name, took, err)
