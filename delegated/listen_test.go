@@ -10,6 +10,8 @@ import (
 	"time"
 )
 
+const maxConnsPerClient = maxConns / 4 // default connection limit per client
+
 // A client at its connection limit cannot open another connection until it closes one.
 func TestListenLimitsConnectionsPerClient(t *testing.T) {
 	l, err := Limits{PerClient: maxConnsPerClient}.Listen("127.0.0.1:0")

@@ -20,15 +20,14 @@ import (
 
 // Config defaults and fixed limits.
 const (
-	DefaultRate       = 100     // requests per second per client
-	DefaultRequests   = 512     // concurrent requests
-	MaxRecords        = 100     // records in a JSON response
-	MaxStreamed       = 1000    // records in an NDJSON response
-	MaxObjects        = 20_000  // objects in one request
-	maxBody           = 4 << 20 // size of a request body, in bytes
-	maxHeader         = 16 << 10
-	maxConns          = 1024
-	maxConnsPerClient = maxConns / 4 // default connection limit per client
+	DefaultRate     = 100     // requests per second per client
+	DefaultRequests = 512     // concurrent requests
+	MaxRecords      = 100     // records in a JSON response
+	MaxStreamed     = 1000    // records in an NDJSON response
+	MaxObjects      = 20_000  // objects in one request
+	maxBody         = 4 << 20 // size of a request body, in bytes
+	maxHeader       = 16 << 10
+	maxConns        = 1024
 
 	routingTimeout = 25 * time.Second // limits a lookup, including the streaming of its results
 	publishTimeout = 5 * time.Minute  // limits publishing or withdrawing the objects of a request

@@ -55,7 +55,7 @@ type script struct {
 //	new [cap=N]                         create node "me" and start its join
 //	probe PEER [use=U]                  membership requests a probe of PEER
 //	use PEER use=U [protect] [gen=N]    membership sets the use of PEER's link
-//	beacon PEER [use=U] [ttl=SECONDS]  a beacon arrives from PEER
+//	beacon PEER [use=U] [ttl=SECONDS]   a beacon arrives from PEER
 //	ack PEER [refused] [stale] [dead=NAMES]
 //	                                    PEER responds to the latest (or an unknown) beacon,
 //	                                    with death hints for NAMES (joined by "+")

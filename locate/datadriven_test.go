@@ -66,7 +66,7 @@ const roots = envtest.Roots
 //	distrust                      restart without Config.Trusting
 //	know NODE … [of=NUMBER]       set the known members and the overlay's size
 //	nearest KEY                   print the known members by distance to KEY
-//	audit OBJECT SALT …          start a placement audit
+//	audit OBJECT SALT …           start a placement audit
 //	settle NODE …                 search for ring neighbors, starting at these nodes
 //	advance 1s                    advance virtual time
 //

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/batch"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/placement"
@@ -51,7 +52,7 @@ const roots = envtest.Roots
 //	audited OBJECT SALT=(have:NODE+…,lack:NODE+…) … [digits=1]
 //	                               deliver an audit result; with digits, that of a sample,
 //	                               valid for all keys with a common prefix of that length
-//	window 2 period=30m ttl=1h    restart with this Config.Window
+//	window 2 period=30m ttl=1h     restart with this Config.Window
 //	store | served | late          print the pointers, the served objects, or Late
 //	advance 1s                     advance virtual time
 //

@@ -152,11 +152,6 @@ func (p *Publisher) buildPublishingParts(cfg Config) {
 	}
 }
 
-// Outstanding returns the numbers of running publications and of calls waiting for them.
-func (p *Publisher) Outstanding() (publications, calls int) {
-	return len(p.publications.singles) + len(p.publications.batches) + len(p.removals.pending), len(p.waiters.byCall) + len(p.runs.calls)
-}
-
 // Late returns how far republishing is behind schedule for the most overdue object. Pointers start
 // to expire when this reaches Config.TTL minus Config.Period.
 func (p *Publisher) Late(now mono.Time) time.Duration { return p.republisher.late(now) }

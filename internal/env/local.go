@@ -122,7 +122,7 @@ type Strangers struct{ Until mono.Time }
 // become a member.
 type Activated struct{}
 
-// Audited is the result of the placement audit that a Audit requested. Locate sends it to
+// Audited is the result of the placement audit that an Audit requested. Locate sends it to
 // placement and publish.
 type Audited struct {
 	Audit

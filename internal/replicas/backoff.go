@@ -1,7 +1,6 @@
 package replicas
 
 import (
-	"slices"
 	"time"
 )
 
@@ -64,28 +63,3 @@ func (s *State) IsBacklogged() bool { return s.backlogged }
 func (s *State) Banned() bool { return s.banned }
 
 func (s *State) usable() bool { return !s.Down && !s.banned }
-
-// Bans lists the banned replicas of a caller that leaves their ranking to a lookup.
-type Bans[ID comparable] struct {
-	IDs     []ID      // oldest first
-	accused map[ID]ID // the first sender that has contradicted each announcer
-}
-
-// Add bans a replica.
-func (b *Bans[ID]) Add(id ID) { b.IDs = append(b.IDs, id) }
-
-// Blame returns the replica to ban when the data of sender contradicts the claim of announcer. The
-// first time, that is sender. The second time it is announcer, and the first sender's ban ends.
-func (b *Bans[ID]) Blame(announcer, sender ID) ID {
-	if first, again := b.accused[announcer]; again {
-		b.IDs = slices.DeleteFunc(b.IDs, func(id ID) bool { return id == first })
-		return announcer
-	}
-	if b.accused == nil {
-		b.accused = map[ID]ID{}
-	}
-	if sender != announcer {
-		b.accused[announcer] = sender
-	}
-	return sender
-}

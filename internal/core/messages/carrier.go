@@ -225,7 +225,3 @@ func (c *Carrier) AppOf(call uint64) string {
 }
 
 func (c *Carrier) isClient() bool { return c.IsClient != nil && c.IsClient() }
-
-// Outstanding returns the numbers of running sends and of messages that the application is
-// handling.
-func (c *Carrier) Outstanding() (sends, inbound int) { return len(c.sends), len(c.inbound) }

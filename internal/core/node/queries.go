@@ -12,9 +12,6 @@ import (
 // Active reports whether this node is a member.
 func (n *Node) Active() bool { return n.router.Active() }
 
-// Idle reports whether the node has neither joined nor is joining.
-func (n *Node) Idle() bool { return n.tables.Phase == surrogate.Idle }
-
 // Pending returns the number of envelopes that have not been acknowledged by their next hops.
 func (n *Node) Pending() int { return n.router.Pending() }
 

@@ -53,10 +53,10 @@ func Resolve(ctx context.Context, r Resolver, list []multiaddr.Multiaddr) ([]pee
 	return peers(slices.Concat(found...)), errors.Join(failures(list, found, errs)...)
 }
 
-// Each is like Resolve, but passes each address to found as soon as it is resolved, so that a slow
+// each is like Resolve, but passes each address to found as soon as it is resolved, so that a slow
 // name server does not delay the others. Calls of found are serialized. The error also wraps
 // ErrDNSFailed if a name was resolved only in part.
-func Each(ctx context.Context, r Resolver, list []multiaddr.Multiaddr, found func([]peer.AddrInfo)) error {
+func each(ctx context.Context, r Resolver, list []multiaddr.Multiaddr, found func([]peer.AddrInfo)) error {
 	w := newDNSLookup(r, func(a multiaddr.Multiaddr) { found(peers([]multiaddr.Multiaddr{a})) })
 	all, errs := w.resolveAll(ctx, list, 0)
 	bad := failures(list, all, errs)
@@ -126,7 +126,7 @@ func IsDefinitive(err error) bool {
 	return (errors.As(err, &dns) && dns.IsNotFound) || socket.IsError(err, syscall.ECONNREFUSED)
 }
 
-// dnsLookup is the state of one call of Resolve or Each.
+// dnsLookup is the state of one call of Resolve or each.
 type dnsLookup struct {
 	resolver Resolver
 	onSeed   func(multiaddr.Multiaddr)

@@ -150,7 +150,7 @@ func TestEachDoesNotWaitForHangingLookup(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	found := 0
-	err = Each(ctx, r, addrs, func(infos []peer.AddrInfo) {
+	err = each(ctx, r, addrs, func(infos []peer.AddrInfo) {
 		found += len(infos)
 		if found == 2 {
 			cancel() // Both seeds arrived while the hanging lookup was still pending.
@@ -168,7 +168,7 @@ func TestEachDistinguishesNotFoundFromFailure(t *testing.T) {
 		err    error
 		silent bool
 	}{{missing, false}, {fmt.Errorf("lookup: %w", missing), false}, {&net.DNSError{Err: "server misbehaving", IsTemporary: true}, true}, {context.DeadlineExceeded, true}} {
-		err := Each(t.Context(), failingResolver{z, c.err}, []multiaddr.Multiaddr{multiaddr.StringCast("/dnsaddr/a.example")}, func([]peer.AddrInfo) {})
+		err := each(t.Context(), failingResolver{z, c.err}, []multiaddr.Multiaddr{multiaddr.StringCast("/dnsaddr/a.example")}, func([]peer.AddrInfo) {})
 		if err == nil || errors.Is(err, ErrDNSFailed) != c.silent {
 			t.Errorf("%v: %v", c.err, err)
 		}

@@ -125,7 +125,7 @@ func Lookup(ctx context.Context, r Resolver, seeds []Seed, found func([]peer.Add
 			})
 		}
 	}
-	errs[len(seeds)] = Each(ctx, r, peerAddrs(seeds), found)
+	errs[len(seeds)] = each(ctx, r, peerAddrs(seeds), found)
 	lookups.Wait()
 	return errors.Join(errs...)
 }

@@ -62,3 +62,6 @@ func (n *Node) Group(id idspace.ID, record *wire.SignedRecord) string {
 
 // GroupOf returns the IP group of an address.
 func GroupOf(addr string) string { return groupOf(multiaddr.StringCast(addr)) }
+
+// Record returns this node's current signed record.
+func (n *Node) Record() *wire.SignedRecord { return n.selfRecord.Signed() }

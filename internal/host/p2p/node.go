@@ -174,9 +174,6 @@ func (n *Node) neighborhood() (neighbors []*wire.SignedRecord) {
 	})
 }
 
-// Record returns this node's current signed record.
-func (n *Node) Record() *wire.SignedRecord { return n.selfRecord.Signed() }
-
 // PeerInfo returns a node's peer ID and latest record from the address book. Each is zero if
 // unknown.
 func (n *Node) PeerInfo(id idspace.ID) (peer.ID, *wire.NodeRecord) {

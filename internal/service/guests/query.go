@@ -36,7 +36,7 @@ func (s *Service) ProvidersAt(ctx context.Context, r env.Replica, key pointers.K
 	if m.Self {
 		all = append(all, at)
 	}
-	for _, w := range Authorized(m.Words, r.Server, key.GUID, time.Now()) {
+	for _, w := range authorized(m.Words, r.Server, key.GUID, time.Now()) {
 		guest := at
 		guest.Peer = w.Peer
 		guest.Protocol = w.Signed.Protocol

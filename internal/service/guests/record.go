@@ -14,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/input"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -184,9 +185,9 @@ func (r *Record) Has(guid idspace.ID) bool {
 	return has
 }
 
-// Authorized returns one record for each guest that node may return as a provider of guid. Each has
+// authorized returns one record for each guest that node may return as a provider of guid. Each has
 // the guest's most recently signed addresses. Invalid records are ignored.
-func Authorized(records []*wire.GuestWord, node, guid idspace.ID, now time.Time) (named []Record) {
+func authorized(records []*wire.GuestWord, node, guid idspace.ID, now time.Time) (named []Record) {
 	latest := make(map[peer.ID]Record)
 	for _, signed := range records {
 		r, err := Open(signed, now)

@@ -81,7 +81,7 @@ func OpenService(ctx context.Context, n *overlay.Node, p *publisher.Publisher, c
 		disk = nil // Leave the persisted records untouched until the node accepts guests again.
 	}
 	p.KeepWhile(s.inVolatileUse)
-	s.store, err = OpenStore(ctx, disk, n.StoreKey("guests"), cfg.MaxObjects)
+	s.store, err = openStore(ctx, disk, n.StoreKey("guests"), cfg.MaxObjects)
 	return s, overlay.DatastoreError(err)
 }
 

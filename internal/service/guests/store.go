@@ -74,9 +74,9 @@ type guest struct {
 
 type sum [sha256.Size]byte
 
-// OpenStore returns a Store for up to maxObjects objects, with the records persisted below prefix.
+// openStore returns a Store for up to maxObjects objects, with the records persisted below prefix.
 // If store is nil, nothing is persisted.
-func OpenStore(ctx context.Context, store datastore.Batching, prefix string, maxObjects int) (*Store, error) {
+func openStore(ctx context.Context, store datastore.Batching, prefix string, maxObjects int) (*Store, error) {
 	s := &Store{maxObjects: maxObjects, writing: job.NewMutex(), records: make(map[sum]*Record), byGUID: make(map[idspace.ID][]*Record), byPeer: make(map[peer.ID]*guest)}
 	if store == nil {
 		return s, nil
@@ -191,7 +191,7 @@ func (s *Store) newObjects(r *Record) (n int) {
 }
 
 // fitsBytes reports whether r fits in the byte budget and in the guest's quota. The budget is
-// doubled for a pure renewal, because the superseded records are deleted afterwards. OpenStore does
+// doubled for a pure renewal, because the superseded records are deleted afterwards. openStore does
 // not apply this limit to persisted records.
 func (s *Store) fitsBytes(r *Record) bool {
 	objects := min(s.maxObjects, math.MaxInt/2/bytesPerObject)

@@ -19,6 +19,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 	"github.com/multiformats/go-multihash"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -87,7 +88,7 @@ func (d slowDisk) Put(ctx context.Context, k datastore.Key, value []byte) error 
 
 func TestStoreReadsDoNotWaitForDisk(t *testing.T) {
 	disk := slowDisk{dssync.MutexWrap(datastore.NewMapDatastore()), make(chan struct{})}
-	s, err := OpenStore(t.Context(), disk, "/x", 40)
+	s, err := openStore(t.Context(), disk, "/x", 40)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -110,7 +111,7 @@ func TestStoreReadsDoNotWaitForDisk(t *testing.T) {
 // The daemon restarts with a clock that is an hour behind.
 func TestStoreKeepsRecordsWhenClockIsBehind(t *testing.T) {
 	under, later := dssync.MutexWrap(datastore.NewMapDatastore()), time.Now().Add(time.Hour)
-	s, err := OpenStore(t.Context(), under, "/x", 40)
+	s, err := openStore(t.Context(), under, "/x", 40)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -121,7 +122,7 @@ func TestStoreKeepsRecordsWhenClockIsBehind(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s, err = OpenStore(t.Context(), under, "/x", 40); err != nil || len(s.Of(r.GUIDs[0], later)) != 1 {
+	if s, err = openStore(t.Context(), under, "/x", 40); err != nil || len(s.Of(r.GUIDs[0], later)) != 1 {
 		t.Errorf("record lost after reopening: %v", err)
 	}
 }
@@ -129,7 +130,7 @@ func TestStoreKeepsRecordsWhenClockIsBehind(t *testing.T) {
 func TestStorePersistsAndExpiresRecords(t *testing.T) {
 	under, now := dssync.MutexWrap(datastore.NewMapDatastore()), time.Now()
 	open := func() *Store {
-		s, err := OpenStore(t.Context(), under, "/x", 40)
+		s, err := openStore(t.Context(), under, "/x", 40)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -179,7 +180,7 @@ func TestStorePersistsAndExpiresRecords(t *testing.T) {
 func TestStoreRenewalReplacesRecords(t *testing.T) {
 	under, now := dssync.MutexWrap(datastore.NewMapDatastore()), time.Now()
 	open := func() *Store {
-		s, err := OpenStore(t.Context(), under, "/x", 16)
+		s, err := openStore(t.Context(), under, "/x", 16)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -225,7 +226,7 @@ func TestStoreRenewalReplacesRecords(t *testing.T) {
 // An absent guest's objects are withdrawn, unless another guest provides them. They are all
 // restored when the guest recovers.
 func TestStoreHidesAbsentGuests(t *testing.T) {
-	s, err := OpenStore(t.Context(), nil, "", 40)
+	s, err := openStore(t.Context(), nil, "", 40)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -305,10 +306,10 @@ func TestDelegationIsBoundToOneNode(t *testing.T) {
 	node, other, object := idspace.Hash([]byte("node")), idspace.Hash([]byte("other")), idspace.Hash([]byte("object"))
 	for _, key := range []crypto.PrivKey{p2ptest.Key(5, 1), old} {
 		rec := delegated(t, key, node, "/ip4/203.0.113.5/tcp/4001")
-		if got := Authorized([]*wire.GuestWord{rec}, node, object, time.Now()); len(got) != 1 || !got[0].Peer.ID.MatchesPrivateKey(key) || len(got[0].Peer.Addrs) != 1 {
+		if got := authorized([]*wire.GuestWord{rec}, node, object, time.Now()); len(got) != 1 || !got[0].Peer.ID.MatchesPrivateKey(key) || len(got[0].Peer.Addrs) != 1 {
 			t.Errorf("authorized %v", got)
 		}
-		if got := Authorized([]*wire.GuestWord{rec}, other, object, time.Now()); len(got) != 0 {
+		if got := authorized([]*wire.GuestWord{rec}, other, object, time.Now()); len(got) != 0 {
 			t.Errorf("by another node: %v", got)
 		}
 		forged := &wire.GuestWord{Payload: []byte(strings.Replace(string(rec.Payload), node.String(), other.String(), 1)), Signature: rec.Signature}
@@ -348,7 +349,7 @@ func FuzzRecord(f *testing.F) {
 // addresses.
 func TestStoreLimitsBytes(t *testing.T) {
 	const objects = 100
-	s, err := OpenStore(t.Context(), nil, "", objects)
+	s, err := openStore(t.Context(), nil, "", objects)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -31,8 +31,8 @@ type Acceptor struct {
 
 var errFull = fmt.Errorf("this node stores the maximum number of registers, %d", maxRegisters)
 
-// NewAcceptor returns an Acceptor that persists its records on disk.
-func NewAcceptor(disk Disk) *Acceptor { return &Acceptor{disk: disk, unsynced: map[string]bool{}} }
+// newAcceptor returns an Acceptor that persists its records on disk.
+func newAcceptor(disk Disk) *Acceptor { return &Acceptor{disk: disk, unsynced: map[string]bool{}} }
 
 // Answer handles a read (no ballot), prepare (ballot) or accept (ballot and state) request. It is
 // idempotent.

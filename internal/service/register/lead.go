@@ -24,8 +24,8 @@ type Elections struct {
 	running job.Tracker // candidacies and leaderships, until their claims are released
 }
 
-// NewElections returns the Elections of the node self.
-func NewElections(self idspace.ID) *Elections {
+// newElections returns the Elections of the node self.
+func newElections(self idspace.ID) *Elections {
 	e := &Elections{self: self}
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	return e

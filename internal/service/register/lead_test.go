@@ -48,7 +48,7 @@ func TestLeadIsExclusive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCandidates()
 		firstCtx, kill := context.WithCancel(t.Context())
-		first, err := NewElections(c.ids[0]).Lead(t.Context(), c.register(firstCtx, 0), term)
+		first, err := newElections(c.ids[0]).Lead(t.Context(), c.register(firstCtx, 0), term)
 		if err != nil || first.Fence() != 1 {
 			t.Fatalf("%+v, %v", first, err)
 		}
@@ -60,14 +60,14 @@ func TestLeadIsExclusive(t *testing.T) {
 		}
 		kill()
 		killed := time.Now()
-		second, err := NewElections(c.ids[1]).Lead(t.Context(), c.register(t.Context(), 1), term)
+		second, err := newElections(c.ids[1]).Lead(t.Context(), c.register(t.Context(), 1), term)
 		if took := time.Since(killed); err != nil || second.Fence() != 2 || took > 2*term || took < term/2 {
 			t.Fatalf("the second leads after %v: %v", took, err)
 		}
 		c.mu.Lock()
 		c.side[c.ids[1]] = true // Partition the second leader from the other nodes.
 		c.mu.Unlock()
-		third, err := NewElections(c.ids[3]).Lead(t.Context(), c.register(t.Context(), 3), term)
+		third, err := newElections(c.ids[3]).Lead(t.Context(), c.register(t.Context(), 3), term)
 		if err != nil || third.Fence() != 3 {
 			t.Fatalf("the third leads: %v", err)
 		}
@@ -80,7 +80,7 @@ func TestLeadIsExclusive(t *testing.T) {
 		if err := third.Resign(t.Context()); err != nil {
 			t.Error(err)
 		}
-		fourth, err := NewElections(c.ids[4]).Lead(t.Context(), c.register(t.Context(), 4), term)
+		fourth, err := newElections(c.ids[4]).Lead(t.Context(), c.register(t.Context(), 4), term)
 		if took := time.Since(began); err != nil || fourth.Fence() != 4 || took > term/2 {
 			t.Errorf("the fourth leads %v after the third resigned: %v", took, err)
 		}
@@ -93,7 +93,7 @@ func TestLeadIsExclusive(t *testing.T) {
 		if _, err := c.register(t.Context(), 0).Update(t.Context(), func([]byte) ([]byte, error) { return []byte("x"), nil }); err != nil {
 			t.Error(err)
 		}
-		if _, err := NewElections(c.ids[0]).Lead(t.Context(), c.register(t.Context(), 0), term); err == nil {
+		if _, err := newElections(c.ids[0]).Lead(t.Context(), c.register(t.Context(), 0), term); err == nil {
 			t.Error("Lead succeeded on a register that holds another value")
 		}
 		c.calls.Wait()
@@ -117,7 +117,7 @@ func TestDiskOnDatastore(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	a, ballot := NewAcceptor(d), &wire.Ballot{Number: 4, By: make([]byte, idspace.Size)}
+	a, ballot := newAcceptor(d), &wire.Ballot{Number: 4, By: make([]byte, idspace.Size)}
 	if _, err := a.Answer(t.Context(), &wire.RegisterRequest{Name: "one more", Ballot: ballot}); !errors.Is(err, errFull) {
 		t.Errorf("new register on a full disk: %v", err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/ipfs/go-datastore/query"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/record"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
@@ -96,9 +97,9 @@ type storedLog struct {
 // maxStoredLogs is the number of nodes whose logs a LogStore keeps.
 const maxStoredLogs = 256
 
-// OpenLogStore returns a LogStore with the logs persisted below prefix. store may be nil.
+// openLogStore returns a LogStore with the logs persisted below prefix. store may be nil.
 // isNeighbor reports whether a peer is this node or has a link to it.
-func OpenLogStore(ctx context.Context, store datastore.Batching, prefix, network string, isNeighbor func(peer.ID) bool) (*LogStore, error) {
+func openLogStore(ctx context.Context, store datastore.Batching, prefix, network string, isNeighbor func(peer.ID) bool) (*LogStore, error) {
 	s := &LogStore{network: network, isNeighbor: isNeighbor, turn: make(chan struct{}, 1), logs: make(map[peer.ID]storedLog)}
 	if store == nil {
 		return s, nil

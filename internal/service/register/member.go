@@ -35,7 +35,7 @@ type Member struct {
 // openMember returns a Member with the registers in the datastore.
 func openMember(ctx context.Context, s *Service) (*Member, error) {
 	m := &Member{service: s, group: job.NewGroup(), disk: datastoreDisk{s.node.Store, datastore.NewKey(s.node.StoreKey("registers"))}, ads: newAdvertiser(s), checks: newChecker(s, s.node.Self)}
-	m.acceptor = NewAcceptor(m.disk)
+	m.acceptor = newAcceptor(m.disk)
 	m.votes = &votes{
 		service: s, group: m.group, wake: job.NewSignal(),
 		registers: make(map[uint64]bool), holders: make(map[idspace.ID]*holderState),

@@ -73,7 +73,7 @@ func newCluster(nodes int) (c *cluster, ids []idspace.ID) {
 	for i := range nodes {
 		id := idspace.Hash([]byte{byte(i)})
 		n := new(testNode)
-		n.acceptor = NewAcceptor(&n.disk)
+		n.acceptor = newAcceptor(&n.disk)
 		c.nodes[id], ids = n, append(ids, id)
 	}
 	return c, ids
@@ -292,7 +292,7 @@ func TestLinearizabilityCheckCatchesBugs(t *testing.T) {
 
 func TestAcceptorReadsOnlyDurableState(t *testing.T) {
 	d := &disk{skipSync: true, err: errLost}
-	a := NewAcceptor(d)
+	a := newAcceptor(d)
 	for _, q := range []*wire.RegisterRequest{{Ballot: &wire.Ballot{Number: 1}, State: new(wire.RegisterState)}, {}} {
 		if reply, err := a.Answer(t.Context(), q); err == nil {
 			t.Errorf("request %v succeeded without a sync: %v", q, reply)

@@ -46,8 +46,8 @@ type Service struct {
 
 // OpenService returns a Service with the state that an earlier run has persisted.
 func OpenService(ctx context.Context, n *overlay.Node, p *publisher.Publisher) (s *Service, err error) {
-	s = &Service{Elections: NewElections(n.Self), node: n, publisher: p, key: n.Host.Key()}
-	s.logs, err = OpenLogStore(ctx, n.Store, n.StoreKey("votes"), n.Network, s.isNeighbor)
+	s = &Service{Elections: newElections(n.Self), node: n, publisher: p, key: n.Host.Key()}
+	s.logs, err = openLogStore(ctx, n.Store, n.StoreKey("votes"), n.Network, s.isNeighbor)
 	if err == nil && n.Store != nil && s.key != nil { // n.Start reports a missing key.
 		s.member, err = openMember(ctx, s)
 	}

@@ -37,8 +37,8 @@ func encodeShares(shares []share) ([]byte, error) {
 	return binary.Append(nil, binary.BigEndian, shares)
 }
 
-// MergeCounters is the merge function for counters.
-func MergeCounters(a, b []byte) ([]byte, error) {
+// mergeCounters is the merge function for counters.
+func mergeCounters(a, b []byte) ([]byte, error) {
 	left, errLeft := decodeShares(a)
 	right, errRight := decodeShares(b)
 	if err := errors.Join(errLeft, errRight); err != nil {

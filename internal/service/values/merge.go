@@ -7,9 +7,10 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"google.golang.org/protobuf/proto"
 )
 
 // Merges is the validator for merged values, which are state-based CRDTs with a vector clock. A
@@ -37,13 +38,13 @@ const (
 // MergeSpace is the key namespace of merged values.
 const MergeSpace = "merge"
 
-// MergeKey returns the store key for an application's merged value.
-func MergeKey(app, key string) string {
+// mergeKey returns the store key for an application's merged value.
+func mergeKey(app, key string) string {
 	return "/" + MergeSpace + "/" + idspace.Hash(fmt.Appendf(nil, "%d/%s/%s", len(app), app, key)).String()
 }
 
-// IsMerged reports whether key belongs to a merged value.
-func IsMerged(key string) bool { return strings.HasPrefix(key, "/"+MergeSpace+"/") }
+// isMerged reports whether key belongs to a merged value.
+func isMerged(key string) bool { return strings.HasPrefix(key, "/"+MergeSpace+"/") }
 
 // ErrNoRoom reports that an update would exceed the size or writer limit of a merged value. Its
 // text must not change: peers match it in remote errors.
@@ -80,10 +81,10 @@ func (m Merges) Merge(a, b []byte) ([]byte, error) {
 		return nil, err
 	}
 	switch {
-	case Covers(left.Clocks, right.Clocks):
+	case covers(left.Clocks, right.Clocks):
 		// Keep a's bytes, so that replicas converge even if merging reorders them.
 		return a, nil
-	case Covers(right.Clocks, left.Clocks):
+	case covers(right.Clocks, left.Clocks):
 		return b, nil
 	case left.App != right.App:
 		return nil, fmt.Errorf("cannot merge values of applications %q and %q", left.App, right.App)
@@ -187,8 +188,8 @@ func checkSize(weight, size, maxSize int) error {
 	return nil
 }
 
-// Covers reports whether the vector clock a includes every update in b.
-func Covers(a, b []*wire.Clock) bool {
+// covers reports whether the vector clock a includes every update in b.
+func covers(a, b []*wire.Clock) bool {
 	seen := make(map[uint64]uint64, len(a))
 	for _, c := range a {
 		seen[c.Writer] = c.Count

@@ -20,7 +20,7 @@ type Merged struct {
 
 // merged returns a handle for an application's merged value.
 func (s *Service) merged(app, key string) Merged {
-	return Merged{s, s.validator[MergeSpace].(Merges), app, MergeKey(app, key), max(s.node.Acks, s.node.Roots/2+1)}
+	return Merged{s, s.validator[MergeSpace].(Merges), app, mergeKey(app, key), max(s.node.Acks, s.node.Roots/2+1)}
 }
 
 // A DeltaFunc returns the delta for an update, given the current value and the update's clock. It
@@ -45,7 +45,7 @@ func (m Merged) Do(ctx context.Context, delta DeltaFunc, after []*wire.Clock) (*
 		v, err = m.fetch(ctx, w.acknowledged())
 	}
 	for err == nil || (errors.Is(err, errUnsure) && len(after) > 0) {
-		if result, err := m.decode(v); err != nil || Covers(result.Clocks, after) {
+		if result, err := m.decode(v); err != nil || covers(result.Clocks, after) {
 			return result, err
 		}
 		if !job.Sleep(ctx, tokenPollInterval) {

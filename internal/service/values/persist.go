@@ -77,7 +77,7 @@ func (s *Store) persist(ctx context.Context, key string, o Offer) error {
 		return nil
 	}
 	k := storeKey(key)
-	if IsMerged(key) {
+	if isMerged(key) {
 		return putDurably(ctx, s.store, k, pack(o.Bytes, o.Put))
 	}
 	b, err := s.store.Batch(ctx)

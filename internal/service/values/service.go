@@ -72,7 +72,7 @@ func OpenService(ctx context.Context, n *overlay.Node, validator record.Namespac
 func (s *Service) Start() {
 	s.node.Handle(valueApp, overlay.Handler{Deliver: s.handle})
 	s.SetWeigher(counterApp, func([]byte) int { return 0 }) // The limit on writers bounds a counter.
-	s.node.HandleMerge(counterApp, MergeCounters)
+	s.node.HandleMerge(counterApp, mergeCounters)
 	s.group.Go(func() {
 		select {
 		case <-s.node.Ready():

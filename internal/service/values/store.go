@@ -200,7 +200,7 @@ func (s *Store) reserve(key string, o Offer) (usage, error) {
 
 // merges returns the Merges validator if key belongs to a merged value.
 func (s *Store) merges(key string) (m Merges, ok bool) {
-	if all, named := s.validator.(record.NamespacedValidator); named && IsMerged(key) {
+	if all, named := s.validator.(record.NamespacedValidator); named && isMerged(key) {
 		m, ok = all[MergeSpace].(Merges)
 	}
 	return m, ok

@@ -9,8 +9,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim"
 )
 
-// Draw generates the i-th random scenario for a seed.
-func Draw(seed uint64, i int) Scenario {
+// draw generates the i-th random scenario for a seed.
+func draw(seed uint64, i int) Scenario {
 	rng := rand.New(rand.NewPCG(seed, uint64(i)))
 	s := Scenario{
 		Seed: rng.Uint64N(1_000_000), Nodes: 10 + rng.IntN(51), Seconds: 30 + rng.IntN(121),

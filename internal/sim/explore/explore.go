@@ -70,7 +70,7 @@ func run(o Options, try runFunc) (Result, error) {
 		if o.Budget > 0 && time.Since(began) >= o.Budget {
 			break
 		}
-		s := Draw(o.Seed, i)
+		s := draw(o.Seed, i)
 		o.progress(Progress{Done: i, Runs: o.Runs, Scenario: s})
 		v, err := try(s)
 		if err != nil {

@@ -29,8 +29,8 @@ func TestRandomScenariosPass(t *testing.T) {
 func TestDrawingIsRepeatableAndReachesEveryFault(t *testing.T) {
 	seen := map[string]bool{}
 	for i := range 300 {
-		s := Draw(7, i)
-		if !reflect.DeepEqual(s, Draw(7, i)) {
+		s := draw(7, i)
+		if !reflect.DeepEqual(s, draw(7, i)) {
 			t.Fatalf("scenario %d is drawn in two ways", i)
 		}
 		cfg, err := s.Config()
@@ -54,7 +54,7 @@ func TestDrawingIsRepeatableAndReachesEveryFault(t *testing.T) {
 			t.Errorf("%s was never drawn", k.name)
 		}
 	}
-	if reflect.DeepEqual(Draw(7, 0), Draw(8, 0)) {
+	if reflect.DeepEqual(draw(7, 0), draw(8, 0)) {
 		t.Error("two seeds draw the same")
 	}
 }
@@ -115,7 +115,7 @@ func TestBudgetLimitsRuns(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ran := 0
 			r, err := run(Options{Runs: 5, Seed: 7, Budget: budget}, func(s Scenario) (outcome, error) {
-				if !s.same(Draw(7, ran)) {
+				if !s.same(draw(7, ran)) {
 					t.Errorf("budget %v changes scenario %d", budget, ran)
 				}
 				ran++

@@ -109,9 +109,9 @@ func (t *Table) isFirstRow(record Row) (bool, error) {
 	if len(t.columns) == 0 {
 		numbers, others := 0, 0
 		for i, cell := range record.Cells {
-			if IsNumber(cell) {
+			if isNumber(cell) {
 				numbers++
-			} else if i > 0 && !IsMissing(cell) { // the first cell may be a row label
+			} else if i > 0 && !isMissing(cell) { // the first cell may be a row label
 				others++
 			}
 		}

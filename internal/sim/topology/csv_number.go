@@ -14,12 +14,12 @@ import (
 var numberPattern = regexp.MustCompile(`^[-+−]?(\d+([.,]\d*)?|[.,]\d+|[1-9]\d{0,2}(` +
 	`([ \x{A0}\x{2009}\x{202F}'’]\d{3})+([.,]\d+)?|(\.\d{3})+(,\d+)?|(,\d{3})+(\.\d+)?))([eE][-+]?\d+)?$`)
 
-// IsNumber reports whether a cell holds a number.
-func IsNumber(cell string) bool { return numberPattern.MatchString(cell) }
+// isNumber reports whether a cell holds a number.
+func isNumber(cell string) bool { return numberPattern.MatchString(cell) }
 
-// IsMissing reports whether a cell is empty or holds a missing-value marker of R, NumPy, pandas or
+// isMissing reports whether a cell is empty or holds a missing-value marker of R, NumPy, pandas or
 // a spreadsheet.
-func IsMissing(cell string) bool {
+func isMissing(cell string) bool {
 	switch strings.ToLower(cell) {
 	case "", "na", "nan", "n/a", "#n/a", "null", "none", "-":
 		return true
@@ -60,7 +60,7 @@ func (t *Table) detectDecimalMark() error {
 			return nil // the caller gets the same error from Rows
 		}
 		for _, cell := range row.Cells {
-			if !IsNumber(cell) {
+			if !isNumber(cell) {
 				continue
 			}
 			switch mark := decimalMark(cell); {
@@ -79,7 +79,7 @@ func (t *Table) detectDecimalMark() error {
 // Number parses cell i as a number between low and high, inclusive.
 func (r Row) Number(i int, low, high float64) (float64, error) {
 	cell := r.Cells[i]
-	if !IsNumber(cell) {
+	if !isNumber(cell) {
 		return 0, r.notNumber(i, low, high)
 	}
 	decimal := r.table.decimal

@@ -11,9 +11,6 @@ type Delays interface {
 	OneWay(a, b int) time.Duration
 }
 
-// RTT returns the round-trip time between two hosts.
-func RTT(d Delays, a, b int) time.Duration { return d.OneWay(a, b) + d.OneWay(b, a) }
-
 // milliseconds converts fractional milliseconds to a duration.
 func milliseconds(ms float64) time.Duration {
 	return time.Duration(ms*float64(time.Millisecond) + 0.5)

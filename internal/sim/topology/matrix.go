@@ -68,7 +68,7 @@ func readGrid(t *Table) (*grid, error) {
 		}
 		if first := row.Cells[0]; len(g.rows) == 0 {
 			g.corner = first == ""
-			g.named = !IsMissing(first) && !IsNumber(first)
+			g.named = !isMissing(first) && !isNumber(first)
 		}
 		r := gridRow{at: row}
 		r.at.Cells = nil // the reader reuses the slice for the next row
@@ -77,7 +77,7 @@ func readGrid(t *Table) (*grid, error) {
 		}
 		r.rtt = make([]int32, 0, len(row.Cells)-r.before)
 		for i := r.before; i < len(row.Cells); i++ {
-			if IsMissing(row.Cells[i]) {
+			if isMissing(row.Cells[i]) {
 				r.rtt = append(r.rtt, missing)
 				continue
 			}

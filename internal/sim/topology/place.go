@@ -49,9 +49,6 @@ func Place(d Delays, nodes int, seed uint64) *Placement {
 // Nodes returns how many nodes were placed.
 func (p *Placement) Nodes() int { return len(p.nodes) }
 
-// Host returns the host of node i.
-func (p *Placement) Host(i int) int { return int(p.nodes[i].host) }
-
 // OneWay returns how long a message takes from node i to node j.
 func (p *Placement) OneWay(i, j int) time.Duration {
 	if i == j {

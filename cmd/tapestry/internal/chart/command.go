@@ -21,7 +21,7 @@ func Command() *cobra.Command {
 		Use:   "prepare-state DIR",
 		Short: "Give a state directory to the daemon's user",
 		Args:  cobra.ExactArgs(1),
-		RunE:  func(_ *cobra.Command, args []string) error { return PrepareState(args[0], uid, gid) },
+		RunE:  func(_ *cobra.Command, args []string) error { return prepareState(args[0], uid, gid) },
 	}
 	prepare.Flags().IntVar(&uid, "uid", -1, "user ID of the daemon")
 	prepare.Flags().IntVar(&gid, "gid", -1, "group ID of the daemon")
@@ -37,7 +37,7 @@ func Command() *cobra.Command {
 		Use:   "remove-state DIR",
 		Short: "Delete a state directory after its daemon has exited",
 		Args:  cobra.ExactArgs(1),
-		RunE:  func(cmd *cobra.Command, args []string) error { return RemoveState(cmd.Context(), args[0]) },
+		RunE:  func(cmd *cobra.Command, args []string) error { return removeState(cmd.Context(), args[0]) },
 	}, &cobra.Command{
 		Use:   "pause",
 		Short: "Wait for SIGTERM",
@@ -52,7 +52,7 @@ func Command() *cobra.Command {
 		Short: "Wait until all pods of a DaemonSet are ready",
 		Args:  cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			api, err := InCluster()
+			api, err := inCluster()
 			if err != nil {
 				return err
 			}

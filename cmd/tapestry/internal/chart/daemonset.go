@@ -26,8 +26,8 @@ type API struct {
 	url, token string
 }
 
-// InCluster returns a client that uses the pod's service account.
-func InCluster() (*API, error) {
+// inCluster returns a client that uses the pod's service account.
+func inCluster() (*API, error) {
 	token, tokenErr := os.ReadFile(filepath.Join(serviceAccountDir, "token"))
 	ca, caErr := os.ReadFile(filepath.Join(serviceAccountDir, "ca.crt"))
 	if err := errors.Join(tokenErr, caErr); err != nil {

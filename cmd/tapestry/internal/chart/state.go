@@ -22,9 +22,9 @@ const lockFile = "lock"
 // pollInterval is how often a lock or a DaemonSet is checked.
 const pollInterval = time.Second
 
-// PrepareState gives a state directory and its contents to a user, and hides it from others. The
+// prepareState gives a state directory and its contents to a user, and hides it from others. The
 // kubelet creates hostPath volumes as root, and does not apply fsGroup to them.
-func PrepareState(dir string, uid, gid int) error {
+func prepareState(dir string, uid, gid int) error {
 	root, err := os.OpenRoot(dir) // The daemon's user controls the contents, including any links.
 	if err != nil {
 		return err
@@ -41,9 +41,9 @@ func PrepareState(dir string, uid, gid int) error {
 	})
 }
 
-// RemoveState waits until no daemon uses a state directory, and then deletes it. A directory in
+// removeState waits until no daemon uses a state directory, and then deletes it. A directory in
 // which no daemon has run is deleted only if it is empty.
-func RemoveState(ctx context.Context, dir string) error {
+func removeState(ctx context.Context, dir string) error {
 	lock := flock.New(filepath.Join(dir, lockFile), flock.SetFlag(os.O_RDONLY))
 	_, err := lock.TryLockContext(ctx, pollInterval)
 	if errors.Is(err, fs.ErrNotExist) {

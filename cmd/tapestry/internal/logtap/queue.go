@@ -37,9 +37,9 @@ type Queue struct {
 	err     error         // of the latest write
 }
 
-// NewQueue returns a queue for the stream with the given name. When the reader has caught up after
+// newQueue returns a queue for the stream with the given name. When the reader has caught up after
 // a loss, the queue calls onDrops, which may write to it.
-func NewQueue(name string, to io.Writer, onDrops func(lines int)) *Queue {
+func newQueue(name string, to io.Writer, onDrops func(lines int)) *Queue {
 	return &Queue{name: name, to: to, onDrops: onDrops}
 }
 

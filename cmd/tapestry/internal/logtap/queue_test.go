@@ -35,7 +35,7 @@ func (r *pausedReader) Write(p []byte) (int, error) {
 
 func newPausedQueue() (q *Queue, r *pausedReader) {
 	r = new(pausedReader)
-	q = NewQueue("out", r, func(lines int) { fmt.Fprintf(q, "lost=%d\n", lines) })
+	q = newQueue("out", r, func(lines int) { fmt.Fprintf(q, "lost=%d\n", lines) })
 	return q, r
 }
 

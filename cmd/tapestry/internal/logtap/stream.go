@@ -20,7 +20,7 @@ func Intercept(name string, std **os.File, onDrops func(lines int)) (*Stream, er
 	if err != nil {
 		return nil, err
 	}
-	s := &Stream{NewQueue(name, *std, onDrops), *std, w, make(chan struct{})}
+	s := &Stream{newQueue(name, *std, onDrops), *std, w, make(chan struct{})}
 	*std = w
 	go func() {
 		defer close(s.copied)

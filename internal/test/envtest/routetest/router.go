@@ -27,9 +27,8 @@ type Router struct {
 	// hop is this node, it is the root.
 	Hops    map[idspace.ID]idspace.ID
 	Default idspace.ID
-	Full    bool // makes HasRoom return false
-	Left    bool // this node is not a member, so it may not reply as root
-	Heir    idspace.ID
+	Full    bool                  // makes HasRoom return false
+	Left    bool                  // this node is not a member, so it may not reply as root
 	Nearby  []idspace.ID          // the near nodes of every key
 	Open    func(idspace.ID) bool // reports whether a route hint may lead to a node
 
@@ -94,14 +93,6 @@ func (r *Router) RouteVia(e env.Env, m *wire.Routed, first idspace.ID) {
 	r.begun = append(r.begun, m)
 	r.numbers[m.Call] = n
 	r.Env.Line("route #%d via %s without %s: %s", n, r.Env.Of(first), r.Env.List(wire.IDs(m.Excluded)), r.Describe(m))
-}
-
-// Heirs returns the configured successor of this node as root, if there is one.
-func (r *Router) Heirs(idspace.ID, int) []idspace.ID {
-	if r.Heir.IsZero() {
-		return nil
-	}
-	return []idspace.ID{r.Heir}
 }
 
 // Near returns the configured near nodes.
