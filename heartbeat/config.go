@@ -40,12 +40,12 @@ type Config struct {
 	// Asleep is the length of a process pause after which this node considers its tables stale. The
 	// default is 15 s; a negative value disables stall detection.
 	Asleep time.Duration
-	// CandidateProbes is the number of beacons sent to a candidate for the routing tables before its probe
-	// fails. The default is 3.
+	// CandidateProbes is the number of beacons sent to a candidate for the routing tables before
+	// its probe fails. The default is 3.
 	CandidateProbes int
-	// CandidateSpacing is the maximum interval between the beacons to a candidate for the routing tables,
-	// including the time to dial. The interval is shorter if the RTTs to the existing neighbors are
-	// low. The default is 1500 ms.
+	// CandidateSpacing is the maximum interval between the beacons to a candidate for the routing
+	// tables, including the time to dial. The interval is shorter if the RTTs to the existing
+	// neighbors are low. The default is 1500 ms.
 	CandidateSpacing time.Duration
 }
 

@@ -214,8 +214,8 @@ func (m *Monitor) isLate(e env.Env, id idspace.ID, w *watch) bool {
 // seriesLength returns the number of unanswered beacons after which this node gives up on peer id.
 //
 // For a neighbor, it is DeathProbes plus the one beacon that raised the suspicion; reports from
-// other nodes that id is dead reduce it. For a candidate for the routing tables, it is CandidateProbes,
-// plus one if an indirect probe has reached the candidate.
+// other nodes that id is dead reduce it. For a candidate for the routing tables, it is
+// CandidateProbes, plus one if an indirect probe has reached the candidate.
 func (m *Monitor) seriesLength(id idspace.ID, w *watch) int {
 	if l := m.links.Link(id); l != nil && l.Mutual() != wire.Use_USE_NONE {
 		return m.shortened(m.cfg.DeathProbes+1, w)

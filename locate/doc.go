@@ -34,8 +34,9 @@
 //     witness.go and testify.go make those queries cheap.
 //
 // Two words have one meaning each. A doubt is a node's reason not to say "absent"
-// (absence.Doubt). A witness is a node that an iterative lookup asks about an object. Directory.Doubts
-// and the wire field Doubted are different: they refer to a server that is suspected of being dead.
+// (absence.Doubt). A witness is a node that an iterative lookup asks about an object.
+// Directory.Doubts and the wire field Doubted are different: they refer to a server that is
+// suspected of being dead.
 //
 // Invariants: every lookup ends exactly once, no later than its deadline; the replicas in a result
 // belong to the requested object and to this network, and are not withdrawn. The router may deliver

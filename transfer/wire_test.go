@@ -62,7 +62,8 @@ func FuzzResponse(f *testing.F) {
 	})
 }
 
-// A patch completes the bytes that its request omits. So does the whole chunk from a server that refuses it.
+// A patch completes the bytes that its request omits. So does the whole chunk from a server that
+// refuses it.
 func FuzzPatch(f *testing.F) {
 	f.Add([]byte("0123456789"), []byte{0, 2, 2, 3, 9, 10}, false)
 	f.Add([]byte("0123456789"), []byte{4, 11}, false)

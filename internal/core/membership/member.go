@@ -67,7 +67,8 @@ type Config struct {
 	// Recovery selects when tables are exchanged. The default is Periodic; Reactive exists only for
 	// comparison in simulations.
 	Recovery Recovery
-	// NoSampledPeers disables peer sampling (sampled_peers.go), so that simulations can measure its benefit.
+	// NoSampledPeers disables peer sampling (sampled_peers.go), so that simulations can measure its
+	// benefit.
 	NoSampledPeers bool
 	// NoProximity disables proximity neighbor selection, for the same purpose.
 	NoProximity bool

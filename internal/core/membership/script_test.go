@@ -85,7 +85,7 @@ type script struct {
 // run go test ./internal/core/membership -rewrite. The exchange intervals are set to an hour, so
 // that the scripts control every exchange. NAMES is a list joined by "+". The commands are:
 //
-//	new [side=N] [slot=N] [probes=N] [reactive]   create node "me"; probes is Config.Probes
+//	new [side=N] [slot=N] [max-probes=N] [reactive]   create node "me"; max-probes is Config.Probes
 //	join SEEDS [client] [more] | cancel           start or cancel a join
 //	seeds SEEDS [more]                            seed discovery returns SEEDS
 //	leave | withdrawn                             start a leave; all objects are withdrawn
@@ -126,7 +126,7 @@ func newScript(t *testing.T, d *datadriven.TestData) *script {
 	if !d.HasArg("probes") {
 		cfg.Partition = membership.PartitionConfig{Period: time.Hour, Eager: time.Hour}
 	}
-	d.MaybeScanArgs(t, "probes", &cfg.Probes)
+	d.MaybeScanArgs(t, "max-probes", &cfg.Probes)
 	if d.HasArg("reactive") {
 		cfg.Recovery = membership.Reactive
 	}

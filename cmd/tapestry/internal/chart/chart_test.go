@@ -39,7 +39,7 @@ func TestRemoveStateWaitsForDaemon(t *testing.T) {
 			t.Fatal(err)
 		}
 		done := make(chan error)
-		go func() { done <- removeState(t.Context(), dir) }()
+		go func() { done <- RemoveState(t.Context(), dir) }()
 		time.Sleep(time.Minute)
 		if _, err := os.Stat(dir); err != nil {
 			t.Errorf("while the daemon runs: %v", err)
@@ -50,7 +50,7 @@ func TestRemoveStateWaitsForDaemon(t *testing.T) {
 		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("after the daemon has exited: got %v, want no directory", err)
 		}
-		if err := removeState(t.Context(), dir); err != nil {
+		if err := RemoveState(t.Context(), dir); err != nil {
 			t.Errorf("without a directory: %v", err)
 		}
 	})
@@ -61,7 +61,7 @@ func TestRemoveStateKeepsOtherDirectory(t *testing.T) {
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := removeState(t.Context(), filepath.Dir(path)); err == nil {
+	if err := RemoveState(t.Context(), filepath.Dir(path)); err == nil {
 		t.Error("no error")
 	}
 	if _, err := os.Stat(path); err != nil {

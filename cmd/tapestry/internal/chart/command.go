@@ -37,7 +37,7 @@ func Command() *cobra.Command {
 		Use:   "remove-state DIR",
 		Short: "Delete a state directory after its daemon has exited",
 		Args:  cobra.ExactArgs(1),
-		RunE:  func(cmd *cobra.Command, args []string) error { return removeState(cmd.Context(), args[0]) },
+		RunE:  func(cmd *cobra.Command, args []string) error { return RemoveState(cmd.Context(), args[0]) },
 	}, &cobra.Command{
 		Use:   "pause",
 		Short: "Wait for SIGTERM",

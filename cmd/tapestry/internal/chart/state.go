@@ -41,9 +41,9 @@ func prepareState(dir string, uid, gid int) error {
 	})
 }
 
-// removeState waits until no daemon uses a state directory, and then deletes it. A directory in
+// RemoveState waits until no daemon uses a state directory, and then deletes it. A directory in
 // which no daemon has run is deleted only if it is empty.
-func removeState(ctx context.Context, dir string) error {
+func RemoveState(ctx context.Context, dir string) error {
 	lock := flock.New(filepath.Join(dir, lockFile), flock.SetFlag(os.O_RDONLY))
 	_, err := lock.TryLockContext(ctx, pollInterval)
 	if errors.Is(err, fs.ErrNotExist) {
