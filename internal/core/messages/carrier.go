@@ -130,7 +130,7 @@ type attempt struct {
 	call              env.Call
 	course            course
 	routed            mono.Time
-	lifeMs            uint32 // initial lifetime of its envelope
+	ttlMs             uint32 // initial lifetime of its envelope
 	twoCopies         bool   // two copies with the same call number are in flight
 	copyIndeterminate bool   // one of them has failed, but either may have been delivered
 	bypassed          []byte // the trail of the refusal after which a direct copy was sent; or nil
@@ -225,7 +225,3 @@ func (c *Carrier) AppOf(call uint64) string {
 }
 
 func (c *Carrier) isClient() bool { return c.IsClient != nil && c.IsClient() }
-
-// Outstanding returns the numbers of running sends and of messages that the application is
-// handling.
-func (c *Carrier) Outstanding() (sends, inbound int) { return len(c.sends), len(c.inbound) }

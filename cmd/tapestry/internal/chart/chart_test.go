@@ -23,7 +23,7 @@ func TestPrepareStateHidesDirectoryAndIgnoresLinkTargets(t *testing.T) {
 	if err := errors.Join(os.Chmod(dir, 0o755), os.Symlink("/nonexistent", filepath.Join(dir, "link"))); err != nil {
 		t.Fatal(err)
 	}
-	if err := PrepareState(dir, os.Getuid(), os.Getgid()); err != nil {
+	if err := prepareState(dir, os.Getuid(), os.Getgid()); err != nil {
 		t.Fatal(err)
 	}
 	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o700 {
