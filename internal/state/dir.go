@@ -66,8 +66,8 @@ func lockDir(dir string) (unlock func() error, err error) {
 	return lock.Unlock, nil
 }
 
-// HasRun reports whether a node has run in dir. A key alone may be from tapestry id.
-func HasRun(dir string) bool {
+// hasRun reports whether a node has run in dir. A key alone may be from tapestry id.
+func hasRun(dir string) bool {
 	_, err := os.Stat(filepath.Join(StorePath(dir), "CURRENT"))
 	return err == nil
 }
@@ -149,7 +149,7 @@ func OpenKey(dir string) (crypto.PrivKey, error) {
 	if !errors.Is(err, ErrNoKey) {
 		return key, err
 	}
-	if HasRun(dir) {
+	if hasRun(dir) {
 		logger.Warnw("the key is missing, so the node gets a new identity: publish again, or restore the key from a backup", "path", dir)
 	}
 	key, _, err = crypto.GenerateEd25519Key(rand.Reader)

@@ -152,21 +152,6 @@ func (g *guard) setLists(next accessLists) {
 	}
 }
 
-// Reload rereads the allow file and disconnects the peers that were removed from it.
-func (d *Daemon) Reload() (err error) {
-	d.rereadMu.Lock()
-	defer d.rereadMu.Unlock()
-	next := *d.guard.lists.Load()
-	if next.allowFile == "" {
-		return nil
-	}
-	if next.allowed, err = readAllowFile(next.allowFile, d.Peer().String()); err == nil {
-		d.guard.setLists(next)
-		d.settings.Store(new(*d.settings.Load())) // makes the configWatcher compare again
-	}
-	return err
-}
-
 // configWithLists returns the settings of the start, with the paths of the lists in effect.
 func (g *guard) configWithLists() config.Config {
 	cfg, l := *g.cfg, g.lists.Load()

@@ -5,9 +5,9 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
 )
 
 // checkHistory checks the safety of registers, leaders and messages.
@@ -147,7 +147,11 @@ func (c *cluster) checkMessagesToAll() {
 // stoppedInGap reports whether a subscriber has stopped while m may have waited there for a message
 // that its sender held before a restart.
 func (c *cluster) stoppedInGap(node int, m call) bool {
-	held, gap := span{m.from.Add(-tapestry.DefaultRepairTime), m.from}, span{m.from, m.to.Add(fanout.GapTimeout)}
+	held, gap := span{m.from.Add(-tapestry.DefaultRepairTime), m.from}, span{m.from, m.to.Add(gapTimeout)}
 	restarts := c.absences[m.node][1:]
 	return slices.ContainsFunc(restarts, held.overlaps) && !c.present(node, gap)
 }
+
+// gapTimeout is fanout.GapTimeout. The harness is also built with the latest release, so it imports
+// only documented packages.
+const gapTimeout = 10 * time.Second

@@ -148,7 +148,7 @@ func FileHint(info fs.FileInfo, mask fs.FileMode) []byte {
 // FileMask returns the permissions that a copy must lack, given a [FileHint]: all those of the
 // group and of others, unless they may read the source. Without a valid hint, they may not.
 func FileMask(modes []byte) fs.FileMode {
-	h, err := DecodeHints(new(Manifest), modes, nil)
+	h, err := decodeHints(new(Manifest), modes, nil)
 	if err != nil || len(modes) == 0 {
 		return maskable
 	}
@@ -156,8 +156,8 @@ func FileMask(modes []byte) fs.FileMode {
 	return read | read>>1 | read>>2
 }
 
-// DecodeHints decodes the hints of m, which must be in canonical order. Either part may be empty.
-func DecodeHints(m *Manifest, modes, times []byte) (*Hints, error) {
+// decodeHints decodes the hints of m, which must be in canonical order. Either part may be empty.
+func decodeHints(m *Manifest, modes, times []byte) (*Hints, error) {
 	h := &Hints{paths: m.hintPaths()}
 	if err := h.decode(len(h.paths), modes, times); err != nil {
 		return nil, err
@@ -165,7 +165,7 @@ func DecodeHints(m *Manifest, modes, times []byte) (*Hints, error) {
 	return h, nil
 }
 
-// CheckHints returns the error of [DecodeHints] for a manifest with the given [Manifest.HintCount].
+// CheckHints returns the error of decodeHints for a manifest with the given [Manifest.HintCount].
 func CheckHints(count int, modes, times []byte) error {
 	return new(Hints).decode(count, modes, times)
 }

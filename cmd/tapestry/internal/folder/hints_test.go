@@ -21,7 +21,7 @@ func TestHintsRoundTrip(t *testing.T) {
 	must(t, err)
 	modes, times, err := ReadHints(t.Context(), dir, l.Manifest)
 	must(t, err)
-	h, err := DecodeHints(l.Manifest, modes, times)
+	h, err := decodeHints(l.Manifest, modes, times)
 	if err != nil || !slices.Equal(h.Paths(), paths) {
 		t.Fatalf("%q, %v", h.Paths(), err)
 	}
@@ -40,7 +40,7 @@ func TestHintsRoundTrip(t *testing.T) {
 }
 
 func TestHintsAreUntrusted(t *testing.T) {
-	h, err := DecodeHints(new(Manifest), deflateHints([]byte{0xff}), nil)
+	h, err := decodeHints(new(Manifest), deflateHints([]byte{0xff}), nil)
 	if _, known := h.ModTime(""); err != nil || known || !h.Sparse("") || h.Mask("") != 0o077 {
 		t.Errorf("%+v, %v", h, err)
 	}

@@ -10,7 +10,7 @@ func newTarget(ctx context.Context, v Version, options Options) (*Target, error)
 	if err != nil {
 		return nil, err
 	}
-	hints, err := DecodeHints(m, v.Modes, v.Times)
+	hints, err := decodeHints(m, v.Modes, v.Times)
 	if err != nil {
 		return nil, err
 	}
