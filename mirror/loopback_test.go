@@ -33,15 +33,15 @@ func TestLoopbackServesOnlyLocalClients(t *testing.T) {
 	}{
 		{name: "loopback", client: "127.0.0.1", served: true},
 		{name: "IPv6 loopback", client: "::1", served: true},
-		{name: "the mirror's own address", client: "192.0.2.1", served: true},
+		{name: "tunneled to the mirror's own address", client: "192.0.2.1"},
 		{name: "remote", client: "192.0.2.2"},
 		{name: "reverse proxy", client: "127.0.0.1", header: http.Header{"X-Forwarded-For": {"192.0.2.2"}}},
-		{name: "redirected to the mirror", client: "192.0.2.1", header: http.Header{"User-Agent": {"tapestry-mirror"}}},
+		{name: "redirected to the mirror", client: "127.0.0.1", header: http.Header{"User-Agent": {"tapestry-mirror"}}},
 		{name: "wildcard", client: "192.0.2.2", origins: []string{"*", "*:*"}},
 		{name: "wildcard, local", client: "127.0.0.1", origins: []string{"*", "*:*"}, served: true},
 		{name: "listed", client: "192.0.2.2", origins: []string{host}, served: true},
 		{name: "listed with any port", client: "192.0.2.2", origins: []string{"localhost:*"}, served: true},
-		{name: "configured", client: "192.0.2.2", registries: map[string]mirror.Registry{host: {PlainHTTP: true}}, served: true},
+		{name: "configured", client: "192.0.2.2", registries: map[string]mirror.Registry{host: {}}, served: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
@@ -56,7 +56,7 @@ func TestLoopbackServesOnlyLocalClients(t *testing.T) {
 				for _, path := range paths {
 					m.getFrom("127.0.0.1", path, nil) // It is cached then.
 					w := m.getFrom(c.client, path, c.header)
-					if served := w.Code == http.StatusOK; served != c.served || (!served && !strings.Contains(w.Body.String(), "--mirror-origin "+host)) {
+					if served := w.Code == http.StatusOK; served != c.served || (!served && !strings.Contains(w.Body.String(), "mirror_registries: {'"+host+"': {}}")) {
 						t.Errorf("%s: %d, %.200q", path, w.Code, w.Body)
 					}
 				}

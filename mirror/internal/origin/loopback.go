@@ -18,22 +18,24 @@ type remoteKey struct{}
 // AsRemote returns a context whose requests to the mirror are those of a remote client.
 func AsRemote(ctx context.Context) context.Context { return context.WithValue(ctx, remoteKey{}, true) }
 
-// IsRemote reports whether r is from another machine, or may have been passed on for one.
+// IsRemote reports whether r is from another machine, or may have been passed on for one. That
+// includes this machine's other addresses, to which the mirror tunnels and relays for anyone.
 func IsRemote(r *http.Request) bool {
 	forwarded := r.Header.Get("Forwarded") != "" || r.Header.Get("X-Forwarded-For") != ""
 	if forwarded || strings.Contains(r.UserAgent(), userAgent) || r.Context().Value(remoteKey{}) != nil {
 		return true
 	}
-	local, isTCP := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	_, isTCP := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	client, _ := netip.ParseAddrPort(r.RemoteAddr)
-	return isTCP && !client.Addr().IsLoopback() && !local.IP.Equal(client.Addr().AsSlice())
+	return isTCP && !client.Addr().IsLoopback()
 }
 
-// loopbackError is the host of a server that a remote client may not reach.
+// loopbackError is the host of a server that a remote client may not reach. It does not advise
+// --mirror-origin, whose first use excludes all other registries.
 type loopbackError string
 
 func (e loopbackError) Error() string {
-	return fmt.Sprintf("%s is on the mirror's loopback interface, and the client is not; its operator can add it with --mirror-origin %[1]s", string(e))
+	return fmt.Sprintf("%s is on the mirror's loopback interface, and the client is not; its operator can allow it in config.yaml with mirror_registries: {'%[1]s': {}}", string(e))
 }
 
 // Unwrap keeps the refusal from counting as an outage, in which stored responses apply.
