@@ -2,11 +2,14 @@ package mirror_test
 
 import (
 	"context"
+	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
@@ -97,4 +100,57 @@ func TestLoopbackIsPreheatedForPeersOnlyIfListed(t *testing.T) {
 		f.preheat(everywhere("localhost:5000/app:1"), "", "done", "loopback interface", "done")
 		f.wantHolders(l, 0, 2)
 	})
+}
+
+// Each host has its own server of that name, and that of the second is down.
+func TestLoopbackIsSharedOnlyIfBothList(t *testing.T) {
+	const host = "localhost:5000"
+	for _, lists := range [][2]bool{{false, false}, {true, false}, {false, true}, {true, true}} {
+		for _, private := range []bool{true, false} {
+			t.Run(fmt.Sprint(lists, private), func(t *testing.T) {
+				bubble(t, func(t *testing.T) {
+					origin, data, file := newRegistry(), layer(1, 1000), layer(2, 1000)
+					_, blob := origin.image("app", "latest", data)
+					_, other := origin.image("files", "latest", file)
+					all, restart := restartable(t, 2, func(i int, cfg *mirror.Config) {
+						cfg.Private, cfg.Origins, cfg.Hub = private, []string{"*", "*:*"}, "http://"+host
+						cfg.Transport = &troubled{registry: origin, trouble: func(q *http.Request, resp *http.Response) (*http.Response, error) {
+							switch {
+							case i == 1:
+								return respondWith(http.StatusServiceUnavailable)(q)
+							case strings.HasPrefix(q.URL.Path, "/api/"):
+								return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Body: io.NopCloser(strings.NewReader("{}")), Request: q}, nil
+							}
+							return resp, nil
+						}}
+						if lists[i] {
+							cfg.Registries = map[string]mirror.Registry{host: {}}
+						}
+					})
+					byDigest := "/v2/app/blobs/" + blob + "?ns="
+					paths := []string{byDigest + host, "/v2/app/manifests/latest?ns=" + host, "/hf/api/models/org/model", "/http/" + host + "/v2/files/blobs/" + other}
+					for _, path := range paths {
+						if w := all[0].request(path, ""); w.Code != http.StatusOK {
+							t.Fatalf("%s: %d, %.200q", path, w.Code, w.Body)
+						}
+					}
+					for range 2 {
+						time.Sleep(time.Second) // bubble: that of the test
+						if !lists[0] {
+							checkRefused(t, "under another name", all[1].request(byDigest+"registry.example", ""), data)
+						}
+						for _, path := range paths {
+							if w := all[1].request(path, ""); private && (w.Code == http.StatusOK) != (lists[0] && lists[1]) {
+								t.Errorf("%s: %d, %.200q", path, w.Code, w.Body)
+							}
+						}
+						restart(0)
+					}
+					checkBody(t, "from a registry that has it too", all[0].request(byDigest+"registry.example", ""), data)
+					time.Sleep(time.Second) // bubble: that of the test
+					checkBody(t, "then at the peer", all[1].request(byDigest+"registry.example", ""), data)
+				})
+			})
+		}
+	}
 }

@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"io"
-	"net/url"
 	"slices"
 	"time"
 
@@ -62,10 +61,8 @@ func (r *request) describe(ctx context.Context, copy cache.Copy) (c candidate, o
 		c.exposed = true
 	default:
 		data, err := copy.Record(ctx, provenanceKind)
-		if err == nil {
-			c.Record, err = r.gate.parsePeerRecord(data)
-		}
-		return c, err == nil
+		c.Record, ok = r.gate.parsePeerRecord(data)
+		return c, ok && err == nil
 	}
 	return c, true
 }
@@ -146,7 +143,7 @@ func (r *request) stillPublic(ctx context.Context, c candidate) bool {
 // reaches reports whether the client may reach the origin of a grant. What a registry on the
 // loopback interface gives to everyone is not for remote clients.
 func (r *request) reaches(g provenance.Grant) bool {
-	return r.gate.Origin.CheckLoopback(&url.URL{Scheme: "https", Host: g.Origin}, r.Remote) == nil
+	return !r.Remote || !r.gate.Origin.IsLocal(g.Origin)
 }
 
 // resumes reports whether a copy is left from a download of the same client, or of anyone if it is

@@ -150,12 +150,12 @@ func (g *Gate) runClassification(c classification) {
 		if timely && c.conclusive {
 			g.admit(s, c.sent)
 		} else if timely {
-			g.store(s.consent(), consent)
+			g.store(s.Scope, s.consent(), consent)
 		}
 	default:
 		g.paused.Put(pauseKey{s, c.Auxiliary}, struct{}{})
 		if c.conclusive {
-			g.store(s.consent(), consent)
+			g.store(s.Scope, s.consent(), consent)
 		}
 	}
 }

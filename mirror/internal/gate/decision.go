@@ -43,7 +43,7 @@ func (s subject) consent() responses.Name {
 // even without an admission.
 func (g *Gate) markServed(a Access, c origin.Credential) {
 	if g.cfg.Private && !c.Anonymous() && !a.Auxiliary {
-		g.store(g.subject(a, c).served(), responses.Response{Status: http.StatusOK, Time: time.Now()})
+		g.store(a.Scope, g.subject(a, c).served(), responses.Response{Status: http.StatusOK, Time: time.Now()})
 	}
 }
 
@@ -69,7 +69,7 @@ func (g *Gate) admit(s subject, t time.Time) {
 	if s.Principal == provenance.Everyone {
 		r = responses.PublicAdmission(t)
 	}
-	g.store(s.admission(), r)
+	g.store(s.Scope, s.admission(), r)
 	g.reopened.Put(s, t)
 	if !suspended {
 		return
@@ -130,7 +130,7 @@ func (g *Gate) refuse(a Access, c origin.Credential) {
 	for _, scope := range append([]string{a.Scope}, a.Inner...) {
 		n := refusalNotice{subject: subject{scope, g.principal(a, c)}, Time: time.Now()}
 		hadAccess := g.suspend(n.subject, n.Time)
-		if !g.cfg.Private {
+		if !g.exchanges(scope) {
 			continue
 		}
 		g.group.Go(func() {
@@ -174,7 +174,7 @@ func (g *Gate) multicast(n refusalNotice) {
 
 func (g *Gate) receiveNotice(_ context.Context, m tapestry.Message) ([]byte, error) {
 	var n refusalNotice
-	if err := json.Unmarshal(m.Payload, &n); err != nil {
+	if err := json.Unmarshal(m.Payload, &n); err != nil || !g.exchanges(n.Scope) {
 		return nil, err
 	}
 	latest := time.Now().Add(-max(n.Age, 0))
@@ -205,7 +205,7 @@ var ever time.Time
 // latestRefusal returns the time of the latest refusal of s on any machine, or the zero time. It
 // stores a peer's refusal, which the next lookup may miss, and passes it on if it is news.
 func (g *Gate) latestRefusal(ctx context.Context, s subject) time.Time {
-	r, _ := g.latest(ctx, s.refusal(), recheckTimeout)
+	r, _ := g.latest(ctx, s.Scope, s.refusal(), recheckTimeout)
 	local, _ := g.localRefusal(s)
 	if local.After(r.Time) {
 		return local
@@ -223,7 +223,7 @@ func (g *Gate) admittedAfter(ctx context.Context, s subject, t time.Time) bool {
 	if g.admittedHere(s, t.Add(1)) {
 		return true
 	}
-	r, ok := g.latest(ctx, s.admission(), peerTimeout)
+	r, ok := g.latest(ctx, s.Scope, s.admission(), peerTimeout)
 	if !ok || !r.Time.After(t) {
 		return false
 	}
@@ -236,7 +236,7 @@ func (g *Gate) restoredAfter(ctx context.Context, s subject, t time.Time) bool {
 	if admitted := g.admittedAfter(ctx, s, t); admitted || s.Principal == provenance.Everyone {
 		return admitted
 	}
-	r, ok := g.latest(ctx, s.consent(), recheckTimeout)
+	r, ok := g.latest(ctx, s.Scope, s.consent(), recheckTimeout)
 	return ok && r.Time.After(t)
 }
 

@@ -177,7 +177,7 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 	}
 	cfg.Cache.Records = g.record
 	cfg.Cache.Announced = func() []blobs.Digest { return slices.Concat(g.sharedResponses(), g.sharedLocations(), g.sharedURLs()) }
-	cfg.Cache.Private = func(d blobs.Digest) bool { return !cfg.Private && !g.Ledger.Public(d) }
+	cfg.Cache.Private = g.hides
 	if g.Cache, err = cache.Open(cfg.Cache); err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package gate
 
 import (
 	"context"
+	"slices"
 
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
@@ -20,10 +21,10 @@ func locationDigest(scope string, d blobs.Digest) blobs.Digest {
 // prove records grants from an origin that has the blob.
 func (g *Gate) prove(d blobs.Digest, grants ...provenance.Grant) {
 	g.merge(d, provenance.Record{Grants: grants})
-	if !g.cfg.Private {
-		return
-	}
 	for _, grant := range grants {
+		if !g.exchanges(grant.Scope) {
+			continue
+		}
 		key := locationDigest(grant.Scope, d)
 		if known, _ := g.locations.ContainsOrAdd(key, d); !known {
 			g.Cache.Announce(key)
@@ -31,14 +32,14 @@ func (g *Gate) prove(d blobs.Digest, grants ...provenance.Grant) {
 	}
 }
 
-// merge adds to the record of a blob, and announces the blob if that makes it public.
+// merge adds to the record of a blob, and announces the blob if peers may then have it.
 func (g *Gate) merge(d blobs.Digest, r provenance.Record) {
-	public := g.Ledger.Public(d)
+	hidden := g.hides(d)
 	g.Ledger.Merge(d, r, func(grant provenance.Grant) bool {
 		return !g.refusedHere(subject{grant.Scope, grant.Principal}, grant.Time)
 	})
-	if g.Ledger.Public(d) != public {
-		g.reannounce([]blobs.Digest{d})
+	if g.hides(d) != hidden {
+		g.Cache.Reannounce(d)
 	}
 }
 
@@ -49,7 +50,7 @@ func (g *Gate) sharedLocations() []blobs.Digest {
 	}
 	<-g.opened // an eviction from the map uses the cache
 	for _, d := range g.Ledger.Digests() {
-		for _, scope := range g.Ledger.Get(d).Scopes() {
+		for _, scope := range slices.DeleteFunc(g.Ledger.Get(d).Scopes(), g.Origin.IsLocal) {
 			g.locations.Add(locationDigest(scope, d), d)
 		}
 	}
@@ -58,13 +59,13 @@ func (g *Gate) sharedLocations() []blobs.Digest {
 
 // peerRecords returns the records of the peers that know the blob to be in the request's scope.
 func (r *request) peerRecords(ctx context.Context) (all []provenance.Record) {
-	if !r.gate.cfg.Private {
+	if !r.gate.exchanges(r.Scope) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	for _, data := range r.gate.Cache.AskPeers(ctx, locationDigest(r.Scope, r.Digest), locationKind) {
-		if record, err := r.gate.parsePeerRecord(data); err == nil {
+		if record, ok := r.gate.parsePeerRecord(data); ok {
 			all = append(all, record)
 		}
 	}
@@ -73,8 +74,9 @@ func (r *request) peerRecords(ctx context.Context) (all []provenance.Record) {
 
 // parsePeerRecord parses a peer's record. The peer's clock may be ahead, so none of its grants
 // counts as later than a refusal that stands here.
-func (g *Gate) parsePeerRecord(data []byte) (provenance.Record, error) {
+func (g *Gate) parsePeerRecord(data []byte) (provenance.Record, bool) {
 	record, err := provenance.Parse(data)
+	record, ok := record.Without(g.Origin.IsLocal)
 	backdate := func(grant *provenance.Grant) {
 		if refusal, ok := g.localRefusal(subject{grant.Scope, grant.Principal}); ok && grant.Time.After(refusal) {
 			grant.Time = refusal
@@ -86,5 +88,5 @@ func (g *Gate) parsePeerRecord(data []byte) (provenance.Record, error) {
 	if record.Pending != nil {
 		backdate(record.Pending)
 	}
-	return record, err
+	return record, ok && err == nil
 }

@@ -30,7 +30,7 @@ func (g *Gate) refuseIfHidden(ctx context.Context, q Query, c origin.Credential)
 	if c.Anonymous() || q.Auxiliary || q.Repository == (origin.Repository{}) || g.wasPublic(q.Access) {
 		return
 	}
-	if earlier, ok := g.latest(ctx, q.Key.For(string(readers)), recheckTimeout); !ok || !earlier.success() {
+	if earlier, ok := g.latest(ctx, q.Scope, q.Key.For(string(readers)), recheckTimeout); !ok || !earlier.success() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, missingTimeout)

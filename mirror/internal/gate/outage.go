@@ -153,7 +153,7 @@ func (r Result) outranks(other Result) bool {
 // lookupOwn returns the latest response to credential c, or the zero value.
 func (g *Gate) lookupOwn(ctx context.Context, a Access, c origin.Credential, key responses.Key) Result {
 	s := g.subject(a, c)
-	r, ok := g.latestOrPinned(ctx, key.For(string(s.Principal)), peerTimeout)
+	r, ok := g.latestOrPinned(ctx, a.Scope, key.For(string(s.Principal)), peerTimeout)
 	if !ok {
 		r, ok = g.lookupByHeader(c, key)
 	}
@@ -169,11 +169,11 @@ func (g *Gate) lookupShared(ctx context.Context, a Access, c origin.Credential, 
 	if !g.isReader(ctx, a, c) {
 		return Result{}
 	}
-	if r, ok := g.latestOrPinned(ctx, key.For(string(readers)), peerTimeout); ok {
+	if r, ok := g.latestOrPinned(ctx, a.Scope, key.For(string(readers)), peerTimeout); ok {
 		best = r
 	}
 	// The scope may have been public since.
-	if r, ok := g.latestOrPinned(ctx, key.For(string(provenance.Everyone)), recheckTimeout); ok && r.success() && r.Time.After(best.Time) {
+	if r, ok := g.latestOrPinned(ctx, a.Scope, key.For(string(provenance.Everyone)), recheckTimeout); ok && r.success() && r.Time.After(best.Time) {
 		best = r
 	}
 	return best

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/urlcache"
 )
@@ -28,9 +29,20 @@ const (
 // shares reports whether peers may know of a response.
 func (g *Gate) shares(n responses.Name) bool { return g.cfg.Private || !n.Private }
 
-// store persists a response and announces it. It reports whether it has succeeded.
-func (g *Gate) store(n responses.Name, r responses.Response) bool {
-	r.Header = storableHeader(r.Header)
+// exchanges reports whether this machine and its peers exchange the records of a scope or URL.
+func (g *Gate) exchanges(where string) bool { return g.cfg.Private && !g.Origin.IsLocal(where) }
+
+// hides reports whether peers must not get the cache's copy of a blob.
+func (g *Gate) hides(d blobs.Digest) bool {
+	r, ok := g.Ledger.Get(d).Without(g.Origin.IsLocal)
+	public := r.Public() || (r.Pending != nil && r.Pending.Principal == provenance.Everyone && g.Ledger.Public(d))
+	return !ok || !(g.cfg.Private || public)
+}
+
+// store persists a response for a scope or URL, and announces it. It reports whether it has
+// succeeded.
+func (g *Gate) store(where string, n responses.Name, r responses.Response) bool {
+	r.Header, r.Local = storableHeader(r.Header), g.Origin.IsLocal(where)
 	evicted, err := g.responses.Put(n, r)
 	if err != nil {
 		logger.Warnw("cannot store a response for outages", "error", err)
@@ -42,7 +54,7 @@ func (g *Gate) store(n responses.Name, r responses.Response) bool {
 		g.withdraw(old.Digest)
 	}
 	worthAnnouncing := g.cfg.Private || (r.Status < 400 && !r.Lasting())
-	if g.shares(n) && worthAnnouncing && !g.announced.Has(n.Digest) {
+	if g.shares(n) && !r.Local && worthAnnouncing && !g.announced.Has(n.Digest) {
 		g.announced.Put(n.Digest, struct{}{})
 		g.Cache.Announce(n.Digest)
 	}
@@ -64,7 +76,7 @@ func (g *Gate) withdraw(d blobs.Digest) {
 // sharedResponses lists the responses to announce at the start.
 func (g *Gate) sharedResponses() (all []blobs.Digest) {
 	for n := range g.responses.Names() {
-		if g.shares(n) {
+		if r, _ := g.responses.Get(n); g.shares(n) && !r.Local {
 			all = append(all, n.Digest)
 		}
 	}
@@ -88,14 +100,14 @@ func (g *Gate) record(kind string, d blobs.Digest) (data []byte, ok bool) {
 		if !ok {
 			r, ok = g.responses.Get(responses.Name{Digest: d, Private: true})
 		}
-		if !ok {
+		if !ok || r.Local {
 			g.withdraw(d)
 			return nil, false
 		}
 		data, err = r.Share()
 	case kind == urlcache.RecordKind, kind == urlcache.AwaitedKind:
 		r, ok := g.URLs.Record(kind, d)
-		if !ok {
+		if !ok || r.Local {
 			return nil, false
 		}
 		data, err = r.Share()
@@ -104,10 +116,13 @@ func (g *Gate) record(kind string, d blobs.Digest) (data []byte, ok bool) {
 		if g.stored(d) {
 			r.Pending = nil // the peer would get the complete copy, which Pending does not describe
 		}
+		if r, ok = r.Without(g.Origin.IsLocal); !ok {
+			return nil, false
+		}
 		data, err = json.Marshal(r)
 	case kind == locationKind:
 		blob, ok := g.locations.Get(d)
-		r := g.Ledger.Get(blob)
+		r, _ := g.Ledger.Get(blob).Without(g.Origin.IsLocal)
 		if !ok || !r.Known() {
 			g.locations.Remove(d)
 			return nil, false
@@ -122,11 +137,11 @@ func (g *Gate) record(kind string, d blobs.Digest) (data []byte, ok bool) {
 
 // latest returns the latest response of this machine and, in a private overlay, of its peers. It
 // waits up to timeout for peers, but only briefly if this machine has a response.
-func (g *Gate) latest(ctx context.Context, n responses.Name, timeout time.Duration) (best Result, found bool) {
+func (g *Gate) latest(ctx context.Context, where string, n responses.Name, timeout time.Duration) (best Result, found bool) {
 	if r, ok := g.responses.Get(n); ok {
 		best, found = Result{Response: r}, true
 	}
-	if !g.cfg.Private {
+	if !g.exchanges(where) {
 		return best, found
 	}
 	if found {

@@ -64,12 +64,12 @@ func (t *Trail) add(names ...responses.Name) {
 }
 
 // latestOrPinned is like latest, but falls back to the pinned response.
-func (g *Gate) latestOrPinned(ctx context.Context, n responses.Name, timeout time.Duration) (Result, bool) {
+func (g *Gate) latestOrPinned(ctx context.Context, scope string, n responses.Name, timeout time.Duration) (Result, bool) {
 	pinned, isPinned := g.pinned.Get(n)
 	if isPinned {
 		timeout = recheckTimeout
 	}
-	if r, ok := g.latest(ctx, n, timeout); ok {
+	if r, ok := g.latest(ctx, scope, n, timeout); ok {
 		return r, true
 	}
 	return Result{Response: pinned}, isPinned

@@ -275,7 +275,7 @@ func (g *Gate) keep(q Query, r responses.Response, audience ...provenance.Princi
 	for key, each := range all {
 		each.Time = r.Time
 		for _, p := range audience {
-			wg.Go(func() { g.store(key.For(string(p)), each) })
+			wg.Go(func() { g.store(key.URL, key.For(string(p)), each) })
 		}
 	}
 	wg.Wait()
@@ -358,6 +358,6 @@ func (g *Gate) Import(key responses.Key, r responses.Response) {
 	if r.Time = time.Now(); r.Status == 0 {
 		g.discard(key.For(""))
 	} else {
-		g.store(key.For(""), r)
+		g.store(key.URL, key.For(""), r)
 	}
 }

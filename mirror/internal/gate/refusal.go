@@ -20,7 +20,7 @@ const (
 // caller holds the lock of s.
 func (g *Gate) storeRefusal(s subject, t time.Time) {
 	g.updatePinnedRefusal(s, responses.Refusal(t))
-	stored := g.store(s.refusal(), responses.Refusal(t))
+	stored := g.store(s.Scope, s.refusal(), responses.Refusal(t))
 	if !stored {
 		stored = g.convertToRefusal(s, t)
 	}
@@ -99,7 +99,7 @@ func (g *Gate) saveRefusals(ctx context.Context) bool {
 func (g *Gate) saveRefusal(s subject) bool {
 	defer g.lock(s)()
 	t, ok := g.unsaved.Peek(s)
-	if ok && !g.store(s.refusal(), responses.Refusal(t)) {
+	if ok && !g.store(s.Scope, s.refusal(), responses.Refusal(t)) {
 		return false
 	}
 	g.unsaved.Remove(s)

@@ -60,6 +60,17 @@ func (c *Client) CheckLoopback(u *url.URL, remote bool) error {
 	return nil
 }
 
+// IsLocal reports whether a host, scope or URL is known to be on the loopback interface, and is not
+// listed. Its name then refers to another server on each machine.
+func (c *Client) IsLocal(where string) bool {
+	scheme, rest, isURL := strings.Cut(where, "://")
+	if !isURL || strings.Contains(scheme, "/") {
+		scheme, rest = "https", where
+	}
+	host, _, _ := strings.Cut(rest, "/")
+	return c.CheckLoopback(&url.URL{Scheme: scheme, Host: host}, true) != nil
+}
+
 // dialCheckKey is the context key of a function that approves each address before it is dialed.
 type dialCheckKey struct{}
 

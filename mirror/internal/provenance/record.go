@@ -95,6 +95,20 @@ func (r Record) At(scope string) (Location, bool) {
 	return Location{}, false
 }
 
+// Without returns r without the origins that match. It returns false if nothing else is known about
+// the blob, or an incomplete copy is from one of them.
+func (r Record) Without(match func(origin string) bool) (_ Record, ok bool) {
+	ok = r.Pending == nil || !match(r.Pending.Origin)
+	if !slices.ContainsFunc(r.Origins, match) {
+		return r, ok
+	}
+	from := func(g Grant) bool { return match(g.Origin) }
+	r.Origins = slices.DeleteFunc(slices.Clone(r.Origins), match)
+	r.Locations = slices.DeleteFunc(slices.Clone(r.Locations), func(l Location) bool { return match(l.Origin) })
+	r.Grants, r.Dormant = without(r.Grants, from), without(r.Dormant, from)
+	return r, ok && r.Known()
+}
+
 // withOrigin returns r with an origin added, if there is room.
 func (r Record) withOrigin(origin string) Record {
 	if !r.From(origin) && len(r.Origins) < maxEntries {

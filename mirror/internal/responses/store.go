@@ -32,6 +32,8 @@ type Response struct {
 	Status int         `json:"status"`
 	Header http.Header `json:"header"`
 	Body   []byte      `json:"body,omitempty"`
+	// Local means that peers must not get the response.
+	Local bool `json:"local,omitempty"`
 	// Time is when the request was sent.
 	Time time.Time `json:"-"`
 	// URL is where the response came from, after redirects. It is not stored.

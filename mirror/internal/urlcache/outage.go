@@ -82,7 +82,7 @@ func (u *request) awaitStale() bool {
 // peerMayHelp reports whether a peer announces what serveStale has not received.
 func (u *request) peerMayHelp() bool {
 	mayBeOnPeers := func(d blobs.Digest) bool { return u.cache.Blobs.MayBeOnPeers(u.Context(), d) }
-	return u.cache.Private && time.Since(u.arrived) < peerTimeout && slices.ContainsFunc(u.missing, mayBeOnPeers)
+	return u.usesPeers() && time.Since(u.arrived) < peerTimeout && slices.ContainsFunc(u.missing, mayBeOnPeers)
 }
 
 // serveStale serves what is stored in place of an origin that has failed, and reports whether it
@@ -100,10 +100,10 @@ func (u *request) serveStale() bool {
 	if u.Method == http.MethodHead {
 		u.add(load(c.Records, u.headName()))
 	}
-	if c.Private && (!u.askedPeers || u.latest().Digest == "") {
+	if u.usesPeers() && (!u.askedPeers || u.latest().Digest == "") {
 		u.askPeers()
 	}
-	if c.Private && u.Method == http.MethodHead {
+	if u.usesPeers() && u.Method == http.MethodHead {
 		u.ask(false, u.headName())
 	}
 	for _, e := range standIns(outage{

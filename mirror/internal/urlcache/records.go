@@ -72,13 +72,16 @@ func encode(e representation) responses.Response {
 }
 
 // store persists a record, and offers it to the peers in a private overlay.
-func (c *Cache) store(name blobs.Digest, e representation) {
+func (u *request) store(name blobs.Digest, e representation) {
+	c := u.cache
 	old, existed := load(c.Records, name)
 	terms := []string{"Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Type", "Etag", "Expires", "Last-Modified", "Location", "Vary"}
 	if existed && old.Digest == e.Digest && old.Status == e.Status && httpcache.Hash(old.Header, terms) == httpcache.Hash(e.Header, terms) {
 		e.Header = old.Header // An unchanged record costs no write.
 	}
-	evicted, err := c.Records.Put(responses.Name{Digest: name}, encode(e))
+	r := encode(e)
+	r.Local = c.Origin.IsLocal(u.scope())
+	evicted, err := c.Records.Put(responses.Name{Digest: name}, r)
 	if err != nil {
 		c.log.Warnw("cannot store a response for a URL", "error", err)
 		c.Records.Remove(responses.Name{Digest: name}) // the previous one may no longer be true
@@ -89,7 +92,7 @@ func (c *Cache) store(name blobs.Digest, e representation) {
 	for _, n := range evicted {
 		c.Blobs.Withdraw(n.Digest)
 	}
-	if !existed && err == nil {
+	if !existed && err == nil && !r.Local {
 		c.Blobs.Announce(name)
 	}
 }
@@ -99,9 +102,9 @@ func (u *request) remember(e representation) {
 	c := u.cache
 	if old, _ := load(c.Records, u.name); old.Status == http.StatusOK && e.Status == http.StatusOK && old.Variant+old.Target != e.Variant+e.Target {
 		old.Age, old.Lifetime = 0, 0 // expire would not find it.
-		c.store(u.replacedName(old.Variant, old.Target), old)
+		u.store(u.replacedName(old.Variant, old.Target), old)
 	}
-	c.store(u.name, e)
+	u.store(u.name, e)
 	c.changedLate.Remove(u.name)
 	if latest, ok := c.headers.Get(u.name); ok && !latest.time.After(e.time) {
 		c.headers.Remove(u.name)
@@ -109,7 +112,7 @@ func (u *request) remember(e representation) {
 	if d, err := blobs.ParseDigest(e.Digest); err == nil {
 		c.Gate.Grant(d, provenance.Grant{Origin: u.scope(), Scope: u.scope(), Principal: u.principal, Time: e.time})
 		if u.hasCredentials && httpcache.Impersonal(e.Header) {
-			c.store(u.nameOf(publicRecord, u.anonymous, ""), e)
+			u.store(u.nameOf(publicRecord, u.anonymous, ""), e)
 		}
 	}
 	if e.Status == 0 || e.Status >= http.StatusBadRequest {
@@ -128,11 +131,11 @@ func (c *Cache) Expendable() (responses.Name, bool) {
 }
 
 // expire ends the freshness of a resource, also in the records of peers.
-func (c *Cache) expire(name blobs.Digest) {
-	c.headers.Put(name, representation{time: time.Now(), volatile: true})
-	if e, ok := load(c.Records, name); ok && e.Lifetime > 0 {
+func (u *request) expire(name blobs.Digest) {
+	u.cache.headers.Put(name, representation{time: time.Now(), volatile: true})
+	if e, ok := load(u.cache.Records, name); ok && e.Lifetime > 0 {
 		e.Age, e.Lifetime = 0, 0
-		c.store(name, e)
+		u.store(name, e)
 	}
 }
 

@@ -31,8 +31,8 @@ func (u *request) relay() error {
 		return err
 	}
 	if !reads && resp.StatusCode < http.StatusBadRequest {
-		u.cache.expire(u.name)
-		u.cache.expire(u.nameOf(resourceRecord, u.anonymous, ""))
+		u.expire(u.name)
+		u.expire(u.nameOf(resourceRecord, u.anonymous, ""))
 	}
 	if decide(u.situation(representation{})) != relay {
 		u.note(u.describe(resp, sent))
@@ -69,7 +69,7 @@ func (u *request) noteHead(e representation) {
 	failure := &origin.Error{Status: e.Status}
 	isRedirect := e.Status/100 == 3 && e.Header.Get("Location") != ""
 	if e.Status == http.StatusOK || isRedirect || origin.Missing(failure) || origin.Denied(failure) || (existed && e.Status == 0) {
-		u.cache.store(u.headName(), e)
+		u.store(u.headName(), e)
 	}
 }
 

@@ -41,7 +41,7 @@ func (u *request) situation(latest representation) situation {
 	server := u.serverOf(latest)
 	return situation{
 		method: u.Method, header: u.Header, opaque: u.ContentLength != 0 || u.Target.Opaque != "", arrived: u.arrived, now: time.Now(),
-		latest: latest, lost: u.lost, private: u.cache.Private, unshared: u.cache.unshared.Has(u.name), down: u.cache.down.Has(u.Target.Host),
+		latest: latest, lost: u.lost, private: u.usesPeers(), unshared: u.cache.unshared.Has(u.name), down: u.cache.down.Has(u.Target.Host),
 		noHead: u.cache.refusesHead.Has(server) || u.cache.slowAtHead.Has(server), hadTurn: u.hadTurn, sentHead: u.sentHead, askedPeers: u.askedPeers, awaitedElected: u.awaitedElected, failed: u.failure != nil,
 	}
 }
@@ -76,6 +76,9 @@ func (c *Cache) newRequest(w http.ResponseWriter, r Request) (u *request, err er
 	u.name = u.nameOf(resourceRecord, u.principal, "")
 	return u, nil
 }
+
+// usesPeers reports whether this host and its peers exchange the records of the URL.
+func (u *request) usesPeers() bool { return u.cache.Private && !u.cache.Origin.IsLocal(u.scope()) }
 
 func (u *request) scope() string {
 	return u.Target.Scheme + "://" + u.Target.Host + u.Target.EscapedPath()

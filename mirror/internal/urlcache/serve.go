@@ -54,7 +54,7 @@ func (u *request) findBody(e representation) error {
 	if _, here := u.cache.Blobs.Stat(u.Context(), d); err != nil || here || status != http.StatusOK || u.Method == http.MethodHead {
 		return err
 	}
-	if u.cache.Private && u.cache.Blobs.FindOnPeers(u.Context(), d, e.Size, e.peer) {
+	if u.usesPeers() && u.cache.Blobs.FindOnPeers(u.Context(), d, e.Size, e.peer) {
 		return nil
 	}
 	return cache.ErrNotFound
@@ -81,11 +81,11 @@ func (u *request) serveVersion(e representation, from *source) error {
 		},
 		Done: func(d blobs.Digest, size int64) { u.downloaded(e, d, size) },
 	}
-	if c.Private {
+	if u.usesPeers() {
 		v.Learn = func(data []byte) {
 			r, _ := responses.ParseShared(data, asked)
 			if record, _ := decode(r.Response); record.hasBodyOf(e) && !v.Known() {
-				c.store(name, record)
+				u.store(name, record)
 			}
 		}
 	}
@@ -112,7 +112,7 @@ func (u *request) serveVersion(e representation, from *source) error {
 func (u *request) downloaded(e representation, d blobs.Digest, size int64) {
 	e.Digest, e.Size = d.String(), size
 	if e.Validator != "" && size > cache.SmallBlob {
-		u.cache.store(u.versionName(e), e)
+		u.store(u.versionName(e), e)
 	}
 	u.remember(e)
 	u.noteUse()
@@ -144,7 +144,7 @@ func (u *request) serve(e representation, why basis) error {
 		if e.Validator != "" && e.Size > cache.SmallBlob && why != stale {
 			b.Origin = &source{request: u, version: e}
 		}
-		if !u.cache.Private {
+		if !u.usesPeers() {
 			b.Allow = func(_ context.Context, c cache.Copy) bool { return !c.Peer }
 		}
 		u.noteUse()
