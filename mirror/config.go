@@ -47,8 +47,8 @@ type Config struct {
 	MinFree Floor
 	// Origins lists the hosts that the mirror may contact, such as "docker.io" or "*.example.org". If
 	// it is empty, the mirror may contact any registry, and the hub, but serves no plain files.
-	// Other machines, as clients or peers, get content from a host on the loopback interface only if it
-	// is listed without a wildcard in its name, or is in Registries.
+	// Other machines, as clients or peers, get content from a host on the loopback interface only if
+	// it is listed without a wildcard in its name, or is in Registries.
 	Origins []string
 	// PrivateOrigins lists hosts, in the form of Origins, that get the password of a request by URL
 	// although they do not ask for it with the status 401, or another origin has accepted it.

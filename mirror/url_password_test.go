@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
@@ -48,7 +49,12 @@ func (o *pythonIndexes) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func TestURLPasswordGoesOnlyToItsIndex(t *testing.T) {
+func TestURLPasswordGoesOnlyToItsIndex(t *testing.T) { testPasswords(t, false) }
+
+func TestURLPasswordOwnerIsPersisted(t *testing.T) { testPasswords(t, true) }
+
+// If forgets is set, an idle day and a restart follow each request.
+func testPasswords(t *testing.T, forgets bool) {
 	type step struct {
 		url, password string
 		want          int
@@ -69,7 +75,8 @@ func TestURLPasswordGoesOnlyToItsIndex(t *testing.T) {
 		{name: "public first", a: hiding, b: public, steps: []step{
 			{"b/simple/other/", "one", 404}, {"b/simple/Own/", "one", 301}, {"b/files/missing.whl", "one", 404}, own,
 		}},
-		{name: "public without a root", a: hiding, b: rootless, steps: []step{missing, {"b/simple/other/", "one", 404}, {"b/simple/own/", "one", 200}}},
+		{name: "public without a root", a: hiding, b: rootless, steps: []step{missing, {"b/simple/other/", "one", 302}, {"b/simple/other/", "", 404}, {"b/simple/own/", "one", 200}}},
+		{name: "public second", a: hiding, b: public, steps: []step{own, {"b/simple/other/", "one", 404}, {"b/simple/Own/", "one", 301}}},
 		{name: "two vendors", a: pythonIndex{"one", 401, true}, b: pythonIndex{"two", 401, true}, steps: []step{
 			missing, {"b/simple/own/", "two", 200}, {"b/files/own.whl", "one", 401}, {"b/simple/own/", "two", 200},
 		}},
@@ -78,21 +85,30 @@ func TestURLPasswordGoesOnlyToItsIndex(t *testing.T) {
 		}},
 		{name: "a refusal claims nothing", a: asking, b: pythonIndex{"two", 404, false}, shared: true, steps: []step{{"b/simple/own/", "one", 404}, own}},
 		{name: "shared password stops pip", a: asking, b: asking, steps: []step{own, {"b/simple/own/", "one", 302}}},
+		{name: "shared and hidden by 404", a: asking, b: hiding, steps: []step{own, {"b/simple/own/", "one", 302}}},
+		{name: "shared and hidden by 403", a: asking, b: pythonIndex{"one", 403, false}, steps: []step{own, {"b/simple/own/", "one", 302}}},
+		{name: "shared and hidden by a sign-in page", a: asking, b: pythonIndex{"one", 302, false}, steps: []step{own, {"b/simple/own/", "one", 302}}},
 		{name: "shared password, marked", a: asking, b: hiding, marked: []string{"a", "b"}, shared: true, steps: []step{own, {"b/simple/own/", "one", 200}, own}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				origin := &pythonIndexes{hosts: map[string]pythonIndex{"a": c.a, "b": c.b}}
-				m := cluster(t, 1, nil, func(_ int, cfg *mirror.Config) {
+				all, restart := restartable(t, 1, func(_ int, cfg *mirror.Config) {
 					cfg.Transport, cfg.Origins, cfg.PrivateOrigins = origin, []string{"a", "b"}, c.marked
-				})[0]
+				})
 				for _, s := range c.steps {
 					r := httptest.NewRequest(http.MethodGet, "/https/"+s.url, nil)
 					r.Header.Set("User-Agent", "pip/23.0")
-					r.SetBasicAuth("joe", s.password)
-					w := m.record(r)
-					if w.Code != s.want || (w.Code == http.StatusFound && !strings.HasSuffix(w.Header().Get("Location"), "--mirror-private-origin=b")) {
+					if s.password != "" {
+						r.SetBasicAuth("joe", s.password)
+					}
+					w := all[0].record(r)
+					if w.Code != s.want || (w.Code == http.StatusFound && !strings.Contains(w.Header().Get("Location"), "--mirror-private-origin=b;if-that-index-is-public")) {
 						t.Errorf("%+v: %d, %v, %s", s, w.Code, w.Header(), w.Body)
+					}
+					if forgets {
+						time.Sleep(25 * time.Hour) // bubble: that of the test
+						restart(0)
 					}
 				}
 				if slices.Contains(origin.seen, "b one") && !c.shared {

@@ -41,10 +41,9 @@ func drawIndexes(rng *rand.Rand) (all []*index) {
 		x.Rootless = (x.Password == "" || x.Refusal == http.StatusUnauthorized) && rng.IntN(3) == 0
 		all = append(all, x)
 	}
-	// The guide demands the mark for indexes that share a password, unless both ask for it.
 	if len(all) == 3 && all[1].Password != "" && all[2].Password != "" && rng.IntN(3) == 0 {
 		all[2].Password = all[1].Password
-		all[2].Marked = all[1].Refusal != http.StatusUnauthorized || all[2].Refusal != http.StatusUnauthorized || rng.IntN(2) == 0
+		all[2].Marked = rng.IntN(2) == 0
 		all[1].Marked = all[2].Marked
 	}
 	rng.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
@@ -139,6 +138,10 @@ func (h *history) installWithPip() {
 	private := slices.DeleteFunc(slices.Clone(indexes), func(x *index) bool { return x.Password == "" })
 	mayFail := len(private) > 1 && (private[0].Password != private[1].Password || !private[0].Marked)
 	for _, project := range projects {
+		// A public index without a root page looks like a private one where it lacks the project.
+		mayFail := mayFail || (len(private) > 0 && slices.ContainsFunc(indexes, func(x *index) bool {
+			return x.Password == "" && x.Rootless && !slices.Contains(x.Projects, project)
+		}))
 		want, got := direct.install(indexes, project), mirrored.install(indexes, project)
 		h.t.Logf("pip installs %s from %q; directly from %q", project, got, want)
 		if got != want && (got != "" || !mayFail) {

@@ -90,8 +90,8 @@ func (g urlGate) NoteStale(host, url string, from time.Time) {
 
 // sharedURLs lists the records to announce at the start.
 func (g *Gate) sharedURLs() (all []blobs.Digest) {
-	if g.cfg.Private {
-		for n := range g.urls.Names() {
+	for n := range g.urls.Names() {
+		if g.cfg.Private && !n.Private {
 			all = append(all, n.Digest)
 		}
 	}

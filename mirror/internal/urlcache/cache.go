@@ -9,7 +9,6 @@ package urlcache
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"net/http"
 	"net/url"
@@ -63,8 +62,8 @@ type Cache struct {
 	unshared    *recent.Map[blobs.Digest, struct{}]       // the latest response was of no use to others
 	changedLate *recent.Map[blobs.Digest, time.Duration]  // how long an abandoned check took to show another version
 
-	challenged *recent.Map[challenge, bool]           // whether the origin has asked with 401, or only hidden its index
-	owners     *recent.Map[[sha256.Size]byte, string] // the origin that has accepted a password, by its hash
+	challenged *recent.Map[challenge, answer]      // how the origin refuses a request without the password
+	owners     *recent.Map[responses.Name, string] // the origin that has accepted a password, in case Records cannot be written
 
 	silence                 origin.Silence
 	refusesHead, slowAtHead *recent.Map[server, struct{}] // the latter also if it is down
@@ -80,8 +79,8 @@ func New(group *job.Group, cfg Config) *Cache {
 		Config: cfg, group: group, log: origin.NewLimitedLog(),
 		headers:     recent.NewMap[blobs.Digest, representation](maxEntries, time.Hour),
 		unshared:    recent.NewMap[blobs.Digest, struct{}](maxEntries, time.Minute),
-		challenged:  recent.NewMap[challenge, bool](maxEntries, 24*time.Hour),
-		owners:      recent.NewMap[[sha256.Size]byte, string](maxEntries, 24*time.Hour),
+		challenged:  recent.NewMap[challenge, answer](maxEntries, 24*time.Hour),
+		owners:      recent.NewMap[responses.Name, string](maxEntries, 24*time.Hour),
 		silence:     origin.NewSilence(),
 		down:        recent.NewMap[string, struct{}](maxEntries, time.Minute),
 		refusesHead: recent.NewMap[server, struct{}](maxEntries, time.Hour),
@@ -101,6 +100,8 @@ type Request struct {
 	Remote bool
 	// CopyHeader copies the origin's headers to those for the client.
 	CopyHeader func(to, from http.Header)
+
+	challenge challenge // set by Serve if the password may be for another origin
 }
 
 // run responds to the request. It returns an error only if it has written nothing.

@@ -3,7 +3,6 @@ package urlcache
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"io"
 	"net/http"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
 
 // scopesPasswords matches the clients that send a password only to the URLs for which they have it.
@@ -29,20 +29,22 @@ func MayBeForOther(r *http.Request) bool {
 	return (isPassword && !scopesPasswords.MatchString(r.UserAgent())) || (credential != "" && isOutsideRegistry)
 }
 
-// A challenge is an origin, and the hash of a password that a client has presented for it.
+// A challenge is an origin, and the name of a password that a client has presented for it. The
+// name derives from a principal, which is slow to guess. It is private, so peers cannot request it.
 type challenge struct {
 	origin   string
-	password [sha256.Size]byte
+	password responses.Name
 }
 
-func (r Request) challenge() challenge {
-	return challenge{r.Target.Scheme + "://" + r.Target.Host, sha256.Sum256([]byte(r.Header.Get("Authorization")))}
-}
-
-// otherOwner returns the origin that has accepted the password, unless it is that of asked.
-func (c *Cache) otherOwner(asked challenge) (owner string, ok bool) {
-	owner, ok = c.owners.Get(asked.password)
-	return owner, ok && owner != asked.origin
+// otherOwner returns the origin that has accepted the password, if any, and whether that is not the
+// one of asked.
+func (c *Cache) otherOwner(asked challenge) (owner string, isOther bool) {
+	owner, ok := c.owners.Get(asked.password)
+	if !ok {
+		r, _ := c.Records.Get(asked.password)
+		owner = string(r.Body)
+	}
+	return owner, owner != "" && owner != asked.origin
 }
 
 var errChallenged = errors.New("the origin asks for the password")
@@ -52,9 +54,17 @@ const maxReplay = 16 << 20
 
 // Serve responds as the origin would. It returns an error only if it has written nothing.
 func (c *Cache) Serve(w http.ResponseWriter, r Request) error {
-	_, isForOther := c.otherOwner(r.challenge())
-	mayWithhold := MayBeForOther(r.Request) && !r.Proxied && !c.Gate.GetsPasswords(r.Target)
-	if mayWithhold && (isForOther || !c.challenged.Has(r.challenge())) {
+	if !MayBeForOther(r.Request) || r.Proxied {
+		return c.serve(w, r, nil, false)
+	}
+	p, err := c.Gate.Identify(r.Context(), "any origin", r.Header.Get("Authorization"))
+	if err != nil {
+		return err
+	}
+	r.challenge = challenge{r.Target.Scheme + "://" + r.Target.Host, responses.Key{Method: "OWNER"}.For(string(p))}
+	_, isForOther := c.otherOwner(r.challenge)
+	mayWithhold := !c.Gate.GetsPasswords(r.Target)
+	if mayWithhold && (isForOther || !c.challenged.Has(r.challenge)) {
 		body, err := io.ReadAll(io.LimitReader(r.Body, maxReplay))
 		if err != nil {
 			return err
@@ -101,12 +111,17 @@ func (u *request) explainRefusal(resp *http.Response) (_ bool, err error) {
 		return false, nil
 	}
 	reason := host + " has not asked for it; if it is a private server"
-	owner, isForOther := u.cache.otherOwner(u.withheld.challenge())
+	owner, isForOther := u.cache.otherOwner(u.challenge)
+	canStop := u.isProjectPage() && strings.HasPrefix(u.UserAgent(), "pip/")
+	known, _ := u.cache.challenged.Get(u.challenge)
+	isPrivate := asks || ((canStop || !isForOther) && (known == answerOf(resp) || u.askRoot(u.whole) == answerOf(resp)))
+	if isPrivate {
+		u.cache.challenged.Put(u.challenge, answerOf(resp))
+	}
 	switch {
-	case !isForOther && (asks || u.askRoot(u.whole) == answerOf(resp)):
-		u.cache.challenged.Put(u.withheld.challenge(), asks)
+	case isPrivate && !isForOther:
 		return true, errChallenged
-	case isRedirect:
+	case isRedirect && !isPrivate:
 		return false, nil
 	case isForOther:
 		reason = owner + " has accepted it; if it is for " + host + " too"
@@ -115,10 +130,11 @@ func (u *request) explainRefusal(resp *http.Response) (_ bool, err error) {
 	u.advise(status, advice)
 	u.w.Header().Set("Npm-Notice", advice) // npm prints this header, and not the body.
 	u.w.Header()["Www-Authenticate"] = resp.Header["Www-Authenticate"]
-	if asks && u.isProjectPage() && strings.HasPrefix(u.UserAgent(), "pip/") {
+	if isPrivate && canStop {
 		// After any failure, pip may take a public package of the same name. But it stops at a URL that
 		// it cannot open, and prints that.
-		u.w.Header().Set("Location", "tapestry-mirror:password-withheld;the-daemon-needs:--mirror-private-origin="+host)
+		u.w.Header().Set("Location", "tapestry-mirror:password-withheld;the-daemon-needs:--mirror-private-origin="+host+
+			";if-that-index-is-public:reach-it-by-another-name-of-the-mirror,such-as-localhost,without-a-password")
 		status = http.StatusFound
 	}
 	http.Error(u.w, "tapestry mirror: "+http.StatusText(resp.StatusCode)+"; "+advice, status)
@@ -130,22 +146,19 @@ func (u *request) noteOwner(status int) {
 	if !MayBeForOther(u.Request.Request) || u.Proxied {
 		return
 	}
-	sent := u.challenge()
-	if _, isForOther := u.cache.otherOwner(sent); isForOther {
+	c, sent := u.cache, u.challenge
+	owner, isForOther := c.otherOwner(sent)
+	mayRefuse := status == http.StatusNotFound || status/100 == 3 // Some origins also refuse that way.
+	if isForOther || !(owner != "" || status/100 == 2 || status == http.StatusNotModified || (mayRefuse && u.hasAccepted())) {
 		return
 	}
-	accepted := status/100 == 2 || status == http.StatusNotModified
-	if status == http.StatusNotFound || status/100 == 3 { // Some origins also refuse that way.
-		accepted = accepted || u.cache.owners.Has(sent.password) || u.hasAccepted(sent)
-	}
-	if accepted {
-		u.cache.owners.Put(sent.password, sent.origin)
-	}
+	c.owners.Put(sent.password, sent.origin)
+	c.put(sent.password, responses.Response{Status: http.StatusOK, Body: []byte(sent.origin), Time: time.Now()}) // It also defers the eviction.
 }
 
 // hasAccepted reports whether an origin that has not responded with 401 has accepted the password.
-func (u *request) hasAccepted(sent challenge) bool {
-	if asks, _ := u.cache.challenged.Get(sent); asks {
+func (u *request) hasAccepted() bool {
+	if refusal, _ := u.cache.challenged.Get(u.challenge); refusal.status == http.StatusUnauthorized {
 		return true
 	}
 	status := u.askRoot(u.whole).status

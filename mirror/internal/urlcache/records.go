@@ -81,20 +81,23 @@ func (u *request) store(name blobs.Digest, e representation) {
 	}
 	r := encode(e)
 	r.Local = c.Origin.IsLocal(u.scope())
-	evicted, err := c.Records.Put(responses.Name{Digest: name}, r)
+	if !c.put(responses.Name{Digest: name}, r) {
+		c.Records.Remove(responses.Name{Digest: name}) // the previous one may no longer be true
+	} else if !existed && u.usesPeers() {
+		c.Blobs.Announce(name)
+	}
+}
+
+// put writes to Records, and reports whether it has succeeded.
+func (c *Cache) put(name responses.Name, r responses.Response) bool {
+	evicted, err := c.Records.Put(name, r)
 	if err != nil {
 		c.log.Warnw("cannot store a response for a URL", "error", err)
-		c.Records.Remove(responses.Name{Digest: name}) // the previous one may no longer be true
-	}
-	if !c.Private {
-		return
 	}
 	for _, n := range evicted {
 		c.Blobs.Withdraw(n.Digest)
 	}
-	if !existed && err == nil && !r.Local {
-		c.Blobs.Announce(name)
-	}
+	return err == nil
 }
 
 // remember stores e as the latest response to the client.
