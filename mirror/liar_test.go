@@ -118,7 +118,7 @@ func (s *liarSession) OpenObject(ctx context.Context, _ tapestry.GUID) (transfer
 }
 
 func (s *liarSession) ReadAt(b []byte, offset int64) (int, error) {
-	if !job.Sleep(s.ctx, s.noteRequest(offset)*time.Duration(len(b))/blobs.PartSize) {
+	if !job.Sleep(s.ctx, s.noteRequest(offset)*time.Duration(len(b))/blobs.PartSize) { // bubble: that of the test
 		return 0, s.ctx.Err()
 	}
 	return copy(b, s.data[offset:]), nil

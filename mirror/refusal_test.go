@@ -178,7 +178,7 @@ func TestRefusalFoundOnPeerIsKept(t *testing.T) {
 	})
 }
 
-// A refusal overrides a peer's grant from a clock that is ahead, and a public grant migrated from 0.2.0.
+// A refusal overrides a peer's grant from a clock that is ahead, and a migrated public grant.
 func TestRefusalOverridesStoredGrants(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ grant, password string }{

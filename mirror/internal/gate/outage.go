@@ -108,7 +108,7 @@ func (r *request) refused(ctx context.Context, credentials []origin.Credential) 
 }
 
 // readers is the principal of the responses that all readers of a scope may have. A response may be
-// stored under an Authorization header (migrate_cache.go), so this must not be a valid header value.
+// stored under an Authorization header (migrate_cache.go), so this must be no valid header value.
 const readers provenance.Principal = "readers\n"
 
 // lookup returns the latest stored response for key that the client may have. A success for one of
