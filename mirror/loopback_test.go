@@ -3,7 +3,6 @@ package mirror_test
 import (
 	"context"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -113,22 +112,22 @@ func TestLoopbackIsSharedOnlyIfBothList(t *testing.T) {
 					_, blob := origin.image("app", "latest", data)
 					_, other := origin.image("files", "latest", file)
 					all, restart := restartable(t, 2, func(i int, cfg *mirror.Config) {
-						cfg.Private, cfg.Origins, cfg.Hub = private, []string{"*", "*:*"}, "http://"+host
+						cfg.Private, cfg.Origins = private, []string{"*", "*:*"}
 						cfg.Transport = &troubled{registry: origin, trouble: func(q *http.Request, resp *http.Response) (*http.Response, error) {
-							switch {
-							case i == 1:
+							if i == 1 {
 								return respondWith(http.StatusServiceUnavailable)(q)
-							case strings.HasPrefix(q.URL.Path, "/api/"):
-								return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Body: io.NopCloser(strings.NewReader("{}")), Request: q}, nil
 							}
 							return resp, nil
 						}}
-						if lists[i] {
+						switch {
+						case lists[i] && i == 0:
 							cfg.Registries = map[string]mirror.Registry{host: {}}
+						case lists[i]: // That lists it too.
+							cfg.Hub = "http://" + host
 						}
 					})
 					byDigest := "/v2/app/blobs/" + blob + "?ns="
-					paths := []string{byDigest + host, "/v2/app/manifests/latest?ns=" + host, "/hf/api/models/org/model", "/http/" + host + "/v2/files/blobs/" + other}
+					paths := []string{byDigest + host, "/v2/app/manifests/latest?ns=" + host, "/http/" + host + "/v2/files/blobs/" + other}
 					for _, path := range paths {
 						if w := all[0].request(path, ""); w.Code != http.StatusOK {
 							t.Fatalf("%s: %d, %.200q", path, w.Code, w.Body)

@@ -68,7 +68,7 @@ func New(cfg Config) (*Mirror, error) {
 			Shared: cfg.Shared, Meter: m.meter.forCache(), Limits: cfg.Limits,
 		},
 		Origin: cfg.origin(), Origins: cfg.Origins, PrivateOrigins: cfg.PrivateOrigins, Private: cfg.Private, TTL: cfg.Remember, Failed: m.meter.countFailure,
-		OutageTrust: cfg.OutageTrust, Stale: m.meter.countStale,
+		OutageTrust: cfg.OutageTrust, Stale: m.meter.countStale, Hub: strings.ToLower(hubURL.Host),
 	}, registry.Parts)
 	if err != nil {
 		return nil, fmt.Errorf("mirror: %w", err)

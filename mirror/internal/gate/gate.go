@@ -55,6 +55,8 @@ type Config struct {
 	Origin origin.Config
 	// Origins lists patterns of the hosts that may be contacted. If it is empty, all may.
 	Origins []string
+	// Hub is the host of the model hub, which the operator has chosen.
+	Hub string
 	// PrivateOrigins lists those that get the password of a request by URL without asking for it.
 	PrivateOrigins []string
 	// Private means that peers are trusted with private content and believed about origins.
@@ -153,7 +155,7 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 	if cfg.Origin.Offline {
 		cfg.TTL = math.MaxInt64
 	}
-	cfg.Origin.Named = named(cfg.Origins)
+	cfg.Origin.Named = named(append([]string{cfg.Hub}, cfg.Origins...))
 	if g.Origin, err = origin.New(cfg.Origin); err != nil {
 		return nil, err
 	}
