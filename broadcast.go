@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/feature/fanout"
+	"github.com/tapestry-dolr/tapestry/internal/feature/nodes"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
-	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
-	"github.com/tapestry-dolr/tapestry/internal/service/nodes"
-	"github.com/tapestry-dolr/tapestry/internal/service/stack"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // A MulticastReport is the result of [Node.Multicast] or [Node.RouteToAll].

@@ -391,7 +391,7 @@ func TestAdvertiseRightAfterBootstrap(t *testing.T) {
 func TestDocsNameATestForEachGuarantee(t *testing.T) {
 	t.Parallel()
 	var sources []byte
-	for _, dir := range []string{".", "internal/overlay", "internal/service/*", "internal/test/integration", "internal/test/integration/*"} {
+	for _, dir := range []string{".", "internal/overlay", "internal/feature/*", "internal/test/integration", "internal/test/integration/*"} {
 		for _, file := range must(filepath.Glob(dir + "/*_test.go")) {
 			sources = append(sources, must(os.ReadFile(file))...)
 		}

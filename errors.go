@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/bootstrap"
 )
 
 // Errors returned by a node's methods, in addition to context errors. They are wrapped in an

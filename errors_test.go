@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
 )
 
 func TestBusyErrorIncludesRetryAfter(t *testing.T) {

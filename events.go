@@ -12,8 +12,8 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
 )
 
 // A node emits the following events on its host's event bus. Subscribe with pointers to the types:

@@ -3,9 +3,9 @@ package tapestry
 import (
 	"context"
 
-	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/internal/p2p"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // WithTamper makes a node malicious: t rewrites the messages that it sends and receives.

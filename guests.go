@@ -11,9 +11,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/routing"
 	"github.com/multiformats/go-multiaddr"
 
-	"github.com/tapestry-dolr/tapestry/internal/service/guests"
-	"github.com/tapestry-dolr/tapestry/internal/service/stack"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/internal/feature/guests"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // WithGuests lets the node publish content on behalf of guests: delegated providers, such as Kubo

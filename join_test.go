@@ -23,7 +23,7 @@ import (
 	madns "github.com/multiformats/go-multiaddr-dns"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )

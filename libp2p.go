@@ -13,8 +13,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/routing"
 	"github.com/multiformats/go-multihash"
 
-	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
-	"github.com/tapestry-dolr/tapestry/internal/service/stack"
+	"github.com/tapestry-dolr/tapestry/internal/feature/publisher"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
 )
 
 // ProvidersApp, "providers", is the application under which [Routing] provides and finds content.

@@ -11,10 +11,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
-	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
-	"github.com/tapestry-dolr/tapestry/internal/host/transports"
+	"github.com/tapestry-dolr/tapestry/internal/feature/access"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
-	"github.com/tapestry-dolr/tapestry/internal/service/access"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/hostconfig"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/transports"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 

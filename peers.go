@@ -13,9 +13,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/peerstore"
 	"github.com/libp2p/go-libp2p/core/routing"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
-	"github.com/tapestry-dolr/tapestry/internal/service/stack"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // FindPeer returns the addresses of p. If p is connected to this host, they come from the

@@ -1,6 +1,6 @@
 package tapestry
 
-import "github.com/tapestry-dolr/tapestry/internal/host/p2p"
+import "github.com/tapestry-dolr/tapestry/internal/p2p"
 
 // A Responsibility says which keys a node was the root of at one moment, as far as it knew. The
 // root of a key is the node that [Node.Query] reaches. It is the replicaSet and the update of the

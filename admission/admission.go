@@ -25,7 +25,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/record"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // Errors for a missing or unacceptable certificate. ErrForeign means that the certificate was

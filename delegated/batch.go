@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/httpbody"
+	"github.com/tapestry-dolr/tapestry/internal/base/httpbody"
+	"github.com/tapestry-dolr/tapestry/internal/feature/providers"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
-	"github.com/tapestry-dolr/tapestry/internal/service/providers"
-	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 const (

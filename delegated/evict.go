@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
 )
 
 // A client can hold a connection without using a request slot: by sending nothing, by sending its

@@ -10,7 +10,7 @@ import (
 
 	"github.com/multiformats/go-multibase"
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/input"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // signedRecord is one provider record in the legacy PUT /routing/v1/providers request (IPIP-526),

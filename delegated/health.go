@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/health"
+	"github.com/tapestry-dolr/tapestry/internal/base/health"
 )
 
 // Readiness is the response of /readyz.

@@ -14,8 +14,8 @@ import (
 	"strings"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/input"
-	"github.com/tapestry-dolr/tapestry/internal/service/stores"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stores"
 )
 
 // An object is a name from a request, and its GUID.

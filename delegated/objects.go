@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/httpbody"
-	"github.com/tapestry-dolr/tapestry/internal/input"
-	"github.com/tapestry-dolr/tapestry/internal/service/stack"
+	"github.com/tapestry-dolr/tapestry/internal/base/httpbody"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
 )
 
 // objects serves /tapestry/v1/objects, which locates, publishes and withdraws objects of any

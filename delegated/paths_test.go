@@ -12,7 +12,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/delegated"
-	"github.com/tapestry-dolr/tapestry/internal/service/stores"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stores"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 

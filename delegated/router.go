@@ -16,8 +16,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/routing"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
-	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 // peerTTL is how long clients may cache a peer's addresses. It is fixed because peer records,

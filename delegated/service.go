@@ -13,9 +13,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/httpbody"
-	"github.com/tapestry-dolr/tapestry/internal/httpcheck"
-	"github.com/tapestry-dolr/tapestry/internal/service/stores"
+	"github.com/tapestry-dolr/tapestry/internal/base/httpbody"
+	"github.com/tapestry-dolr/tapestry/internal/base/httpcheck"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stores"
 )
 
 // Config defaults and fixed limits.

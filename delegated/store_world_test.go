@@ -23,8 +23,8 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/delegated"
-	"github.com/tapestry-dolr/tapestry/internal/service/stack"
-	"github.com/tapestry-dolr/tapestry/internal/service/stores"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stores"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )

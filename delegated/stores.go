@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/httpbody"
-	"github.com/tapestry-dolr/tapestry/internal/service/stack"
-	"github.com/tapestry-dolr/tapestry/internal/service/stores"
+	"github.com/tapestry-dolr/tapestry/internal/base/httpbody"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stores"
 )
 
 const (

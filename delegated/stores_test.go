@@ -20,9 +20,9 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/delegated"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stores"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
-	"github.com/tapestry-dolr/tapestry/internal/service/stack"
-	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 

@@ -4,7 +4,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // evidence holds the state that involves other nodes while one peer is being probed: their reports

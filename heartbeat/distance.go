@@ -3,9 +3,9 @@ package heartbeat
 import (
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/links"
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/neighbormap/links"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // Routine beacons sample an idle link only every few minutes. So a link gets further ones while its

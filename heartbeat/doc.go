@@ -3,10 +3,10 @@
 // §5.1). Its Monitor sends beacons to this node's neighbors to detect their failure, measure
 // round-trip times (RTTs) and renew this node's backpointers at them. It also responds to the
 // beacons of peers and probes candidates for the routing tables. It is the only writer of the link
-// table (internal/core/links).
+// table (neighbormap/links).
 //
 // Begin with series.go, which sends the beacons; on_beacon.go answers them. The tables are repaired
-// after a failure in internal/core/membership/maintenance.go.
+// after a failure in heartbeat/membership/maintenance.go.
 //
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry].

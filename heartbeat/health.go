@@ -3,7 +3,7 @@ package heartbeat
 import (
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // health is Lifeguard's local health score; 0 is healthy. Late responses suggest that this node or

@@ -8,11 +8,11 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/tapestry-dolr/tapestry/heartbeat"
-	"github.com/tapestry-dolr/tapestry/internal/core/links"
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/test/envtest"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/neighbormap/links"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // recordingEnv is a test Env that also records the sequence number of the latest beacon to each

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // When its neighbors suspect it, a node concludes that it is slow and lengthens its own timeouts

@@ -3,7 +3,7 @@ package heartbeat
 import (
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
 )
 
 // maxSlowSeries limits how long a peer's packets can keep it from being declared dead, because its

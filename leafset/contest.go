@@ -3,7 +3,7 @@ package leafset
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // Contest describes where a new node would be inserted on a full side of the leaf set. The

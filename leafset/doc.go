@@ -3,7 +3,7 @@
 // means a member of the Set. In a small overlay, a member may be on both sides.
 //
 // Begin with set.go; change.go inserts and removes members. The set sends no messages. It is
-// gossiped in internal/core/membership/exchange.go, and first filled by the join (join.go there).
+// gossiped in heartbeat/membership/exchange.go, and first filled by the join (join.go there).
 //
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry].

@@ -1,6 +1,6 @@
 package leafset
 
-import "github.com/tapestry-dolr/tapestry/internal/idspace"
+import "github.com/tapestry-dolr/tapestry/protocol/idspace"
 
 // Covers reports whether id lies within the range of the set: the arc from the farthest
 // counterclockwise member through self to the farthest clockwise member. If the set is not full,

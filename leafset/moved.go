@@ -3,7 +3,7 @@ package leafset
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // Moved returns the nodes added or removed since the previous call. Each appears once, in

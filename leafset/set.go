@@ -3,7 +3,7 @@ package leafset
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // State indicates whether a member may be used as a next hop.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/leafset"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"pgregory.net/rapid"
 )
 

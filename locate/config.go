@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/setting"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/defaults"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // Config configures a Locator. Zero durations and counts select the defaults.
@@ -45,7 +45,7 @@ func (c Config) Validate() error {
 	case d.Acks < 1 || d.Acks > d.Roots:
 		return fmt.Errorf("locate: Acks is %d, want 1 to Roots = %d", d.Acks, d.Roots)
 	}
-	return setting.Check("locate", d.settings())
+	return defaults.Check("locate", d.settings())
 }
 
 func (c Config) withDefaults() Config {
@@ -55,19 +55,19 @@ func (c Config) withDefaults() Config {
 	if c.Acks == 0 {
 		c.Acks = min(3, c.Roots)
 	}
-	setting.Fill(c.settings())
+	defaults.Fill(c.settings())
 	return c
 }
 
-func (c *Config) settings() []setting.Setting {
-	return []setting.Setting{
-		setting.Of("Gather", &c.Gather, 70*time.Millisecond),
-		setting.Of("Measure", &c.Measure, 3),
-		setting.Of("Silence", &c.Silence, 6*time.Second),
-		setting.Of("Probe", &c.Probe, time.Second),
-		setting.Of("Retry", &c.Retry, 1500*time.Millisecond),
-		setting.Of("Tries", &c.Tries, 3),
-		setting.Of("GiveUp", &c.GiveUp, 10*time.Second),
-		setting.Of("Asks", &c.Asks, 1024),
+func (c *Config) settings() []defaults.Setting {
+	return []defaults.Setting{
+		defaults.Of("Gather", &c.Gather, 70*time.Millisecond),
+		defaults.Of("Measure", &c.Measure, 3),
+		defaults.Of("Silence", &c.Silence, 6*time.Second),
+		defaults.Of("Probe", &c.Probe, time.Second),
+		defaults.Of("Retry", &c.Retry, 1500*time.Millisecond),
+		defaults.Of("Tries", &c.Tries, 3),
+		defaults.Of("GiveUp", &c.GiveUp, 10*time.Second),
+		defaults.Of("Asks", &c.Asks, 1024),
 	}
 }

@@ -3,9 +3,9 @@ package locate_test
 import (
 	"testing"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/test/envtest"
 	"github.com/tapestry-dolr/tapestry/locate"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 func TestConfigErrorsNameTheField(t *testing.T) {

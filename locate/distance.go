@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/links"
-	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/neighbormap/links"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
+	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
 
 // requester describes the node that is looking up an object, for ranking servers by their distance

@@ -5,9 +5,9 @@
 // Begin with algorithm.go, which is the paper's algorithm. decide.go says when a lookup answers
 // found, absent or unknown. The rest of that section of the paper is elsewhere:
 //   - Pointers are stored on the way to the root in publish/algorithm.go.
-//   - The pointer store is internal/core/pointers/store.go. It returns an object's pointers
+//   - The pointer store is publish/pointers/store.go. It returns an object's pointers
 //     (lookup.go) in order of latency (comparePointers in pointer.go).
-//   - RouteToObject is internal/core/messages/on_send.go.
+//   - RouteToObject is locate/messages/on_send.go.
 //
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry], and call Node.LocateObject.

@@ -1,10 +1,10 @@
 package locate
 
 import (
-	"github.com/tapestry-dolr/tapestry/internal/core/vicinity"
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/locate/vicinity"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // maxIterative limits the number of concurrent iterative lookups, because each of them opens

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/links"
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/neighbormap/links"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // This file decides whom a lookup asks, and when (docs/adr/0092-a-lookup-asks-once.md). Its

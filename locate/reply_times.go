@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/mono"
 )
 
 // replyTimeWindow is the number of samples over which reply times are smoothed.

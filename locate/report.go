@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
 )
 
 // streamReplicas delivers newly found replicas to an application that wants a list, sorted by

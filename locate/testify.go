@@ -4,12 +4,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/absence"
-	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
+	"github.com/tapestry-dolr/tapestry/publish/pointers"
 	"github.com/tapestry-dolr/tapestry/routing"
+	"github.com/tapestry-dolr/tapestry/surrogate/absence"
 )
 
 // This file answers the iterative queries of other nodes, to which this node is a witness

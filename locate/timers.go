@@ -1,8 +1,8 @@
 package locate
 
 import (
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/mono"
 )
 
 // The Locator's timers. TimerKey.N is the call number of the lookup, or, for timerRetry and

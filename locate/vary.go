@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/replicas"
+	"github.com/tapestry-dolr/tapestry/locate/replicas"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
 )
 
 // A caller that repeatedly takes a few of many servers, as peer discovery does, must not get the

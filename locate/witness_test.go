@@ -3,8 +3,8 @@ package locate
 import (
 	"testing"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 func TestTestimonyCoversWhatAReplyProves(t *testing.T) {

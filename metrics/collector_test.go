@@ -97,7 +97,7 @@ func TestDashboardAndAlertsUseExistingMetrics(t *testing.T) {
 	for d := range described {
 		known = append(known, metricName.FindString(d.String()))
 	}
-	for _, file := range []string{"../mirror/meter.go", "../cmd/tapestry/daemon/health.go"} {
+	for _, file := range []string{"../mirror/meter.go", "../apps/daemon/health.go"} {
 		source, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)

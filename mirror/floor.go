@@ -1,7 +1,7 @@
 package mirror
 
 import (
-	"github.com/tapestry-dolr/tapestry/internal/statfs"
+	"github.com/tapestry-dolr/tapestry/internal/base/statfs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/connect"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
-	"github.com/tapestry-dolr/tapestry/mirror/internal/tunnel"
 )
 
 // byteCounter implements cache.Counter.
@@ -87,7 +87,7 @@ func (m *meter) forCache() cache.Meter {
 	return cache.Meter{Origin: &m.origin, Zone: &m.zone, Elsewhere: &m.elsewhere, Served: &m.served}
 }
 
-func (m *meter) register(r prometheus.Registerer, c *cache.Cache, tunnels *tunnel.Server) error {
+func (m *meter) register(r prometheus.Registerer, c *cache.Cache, tunnels *connect.Server) error {
 	if r == nil {
 		return nil
 	}

@@ -16,15 +16,15 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/httpcheck"
-	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/httpcheck"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/connect"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/files"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/gate"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/hub"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/registry"
-	"github.com/tapestry-dolr/tapestry/mirror/internal/tunnel"
 )
 
 // App is the application under which blobs are published.
@@ -38,7 +38,7 @@ type Mirror struct {
 	gate    *gate.Gate
 	cache   *cache.Cache
 	models  *hub.Handler
-	tunnels *tunnel.Server
+	tunnels *connect.Server
 	meter   *meter
 	group   *job.Group
 	pins    *pins
@@ -74,7 +74,7 @@ func New(cfg Config) (*Mirror, error) {
 		return nil, fmt.Errorf("mirror: %w", err)
 	}
 	m.cache, m.models = m.gate.Cache, hub.New(m.gate, hubURL)
-	m.tunnels = tunnel.NewServer(m.gate, m.group, cfg.Limits, m.meter.countFailure)
+	m.tunnels = connect.NewServer(m.gate, m.group, cfg.Limits, m.meter.countFailure)
 	if err := m.meter.register(cfg.Metrics, m.cache, m.tunnels); err != nil {
 		return nil, errors.Join(fmt.Errorf("mirror: %w", err), m.Close())
 	}

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror"
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 )
 
 // troubled is an origin whose responses trouble modifies or replaces.

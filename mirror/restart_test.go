@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror"
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 )
 
 func TestRestartResumesDownload(t *testing.T) {

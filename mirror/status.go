@@ -3,7 +3,7 @@ package mirror
 import (
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 )
 
 // Status describes a mirror. Its counts of bytes begin at the mirror's start.

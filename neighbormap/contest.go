@@ -3,7 +3,7 @@ package neighbormap
 import (
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // Contest returns the entries that id would compete with for a place in its slot, in order of RTT.

@@ -2,7 +2,7 @@
 // §III-B; docs/papers.md).
 //
 // Begin with map.go; change.go inserts and removes neighbors. The next hop is chosen in
-// surrogate/surrogate.go. The join that fills the map (JSAC §III-C) is in internal/core/membership:
+// surrogate/surrogate.go. The join that fills the map (JSAC §III-C) is in heartbeat/membership:
 // join.go for the new node, and insert.go for the others.
 //
 // This package is a part of a node, and is not meant to be used alone. Programs import the root

@@ -3,7 +3,7 @@ package neighbormap
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // Moved returns the nodes whose position in the map may have changed since the previous call. These

@@ -3,7 +3,7 @@ package neighbormap
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // Pin records that node id is joining the overlay, whether or not it is in the map yet. Other nodes

@@ -1,8 +1,8 @@
 package publish
 
 import (
-	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
 
 // checkCall reports whether this node can accept a call for key. If not, it fails the call.

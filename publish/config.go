@@ -5,10 +5,10 @@ import (
 	"iter"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/core/setting"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/defaults"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
+	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
 
 // Config configures a Publisher. Zero durations and counts select the defaults.
@@ -56,7 +56,7 @@ func (c Config) Validate() error {
 	case d.TTL < d.Period || d.TTL%time.Second != 0:
 		return fmt.Errorf("publish: TTL is %v, want whole seconds, at least Period = %v", d.TTL, d.Period)
 	}
-	return setting.Check("publish", d.settings())
+	return defaults.Check("publish", d.settings())
 }
 
 func (c Config) withDefaults() Config {
@@ -66,18 +66,18 @@ func (c Config) withDefaults() Config {
 	if c.Acks == 0 {
 		c.Acks = min(3, c.Roots)
 	}
-	setting.Fill(c.settings())
+	defaults.Fill(c.settings())
 	return c
 }
 
-func (c *Config) settings() []setting.Setting {
-	return []setting.Setting{
-		setting.Of("Period", &c.Period, 30*time.Minute),
-		setting.Of("TTL", &c.TTL, time.Hour),
-		setting.Of("Retry", &c.Retry, 1500*time.Millisecond),
-		setting.Of("GiveUp", &c.GiveUp, 10*time.Second),
-		setting.Of("Leave", &c.Leave, 2*time.Second),
-		setting.Of("Portion", &c.Portion, 256),
-		setting.Of("Window", &c.Window, 256),
+func (c *Config) settings() []defaults.Setting {
+	return []defaults.Setting{
+		defaults.Of("Period", &c.Period, 30*time.Minute),
+		defaults.Of("TTL", &c.TTL, time.Hour),
+		defaults.Of("Retry", &c.Retry, 1500*time.Millisecond),
+		defaults.Of("GiveUp", &c.GiveUp, 10*time.Second),
+		defaults.Of("Leave", &c.Leave, 2*time.Second),
+		defaults.Of("Portion", &c.Portion, 256),
+		defaults.Of("Window", &c.Window, 256),
 	}
 }

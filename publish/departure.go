@@ -1,8 +1,8 @@
 package publish
 
 import (
-	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
 
 // departure tracks whether this node is leaving or has left.

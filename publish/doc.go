@@ -5,10 +5,10 @@
 // Begin with algorithm.go. It has the paper's algorithm for one object: route toward each salted
 // root, store a pointer at each hop, acknowledge, refresh and unpublish. The rest of the paper is
 // in other packages:
-//   - the pointer store in internal/core/pointers, to which internal/core/placement writes;
+//   - the pointer store in publish/pointers, to which publish/placement writes;
 //   - routing toward a root in package routing, and finding a pointer in package locate;
-//   - RouteToObject in internal/core/messages;
-//   - the join in internal/core/membership.
+//   - RouteToObject in locate/messages;
+//   - the join in heartbeat/membership.
 //
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry], and call Node.PublishObject.

@@ -1,10 +1,10 @@
 package publish
 
 import (
-	"github.com/tapestry-dolr/tapestry/internal/core/batch"
-	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/batch"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
 
 // OnPublishBatch starts serving the objects of a batch and publishes them. The outcome lists the

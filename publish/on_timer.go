@@ -3,7 +3,7 @@ package publish
 import (
 	"fmt"
 
-	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
 )
 
 // OnTimer handles the expiry of one of the Publisher's timers.

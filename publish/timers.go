@@ -3,8 +3,8 @@ package publish
 import (
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/mono"
 )
 
 // The Publisher's timers. Each kind listed before timerKinds has a single timer, which is set with

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/mono"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 	"pgregory.net/rapid"
 )
 

@@ -3,7 +3,7 @@ package routing
 import (
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/setting"
+	"github.com/tapestry-dolr/tapestry/protocol/defaults"
 )
 
 // Config holds the limits and timeouts of a Router.
@@ -38,21 +38,21 @@ type Config struct {
 
 // WithDefaults returns c with zero fields set to their defaults.
 func (c Config) WithDefaults() Config {
-	setting.Fill(c.settings())
+	defaults.Fill(c.settings())
 	return c
 }
 
 // Validate returns an error that names the first invalid field.
-func (c Config) Validate() error { return setting.Check("routing", c.settings()) }
+func (c Config) Validate() error { return defaults.Check("routing", c.settings()) }
 
-func (c *Config) settings() []setting.Setting {
-	return []setting.Setting{
-		setting.Of("Pending", &c.Pending, 8192),
-		setting.Of("Calls", &c.Calls, 8192),
-		setting.Of("Dial", &c.Dial, 3*time.Second),
-		setting.Of("TTL", &c.TTL, 10*time.Second),
-		setting.Of("Park", &c.Park, 200*time.Millisecond),
-		setting.Of("Settle", &c.Settle, 10*time.Millisecond),
-		setting.Of("Pass", &c.Pass, 1500*time.Millisecond),
+func (c *Config) settings() []defaults.Setting {
+	return []defaults.Setting{
+		defaults.Of("Pending", &c.Pending, 8192),
+		defaults.Of("Calls", &c.Calls, 8192),
+		defaults.Of("Dial", &c.Dial, 3*time.Second),
+		defaults.Of("TTL", &c.TTL, 10*time.Second),
+		defaults.Of("Park", &c.Park, 200*time.Millisecond),
+		defaults.Of("Settle", &c.Settle, 10*time.Millisecond),
+		defaults.Of("Pass", &c.Pass, 1500*time.Millisecond),
 	}
 }

@@ -8,8 +8,8 @@
 // (transit.go) passes it to the next hop. Answer (reply.go) sends the reply.
 //
 // The paper's router also holds the object pointers. Here they are in
-// internal/core/pointers/store.go, and Upcalls store them (publish/algorithm.go) and look them up
-// (locate/algorithm.go). RouteToObject and RouteToNode are in internal/core/messages/on_send.go.
+// publish/pointers/store.go, and Upcalls store them (publish/algorithm.go) and look them up
+// (locate/algorithm.go). RouteToObject and RouteToNode are in locate/messages/on_send.go.
 //
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry], whose Node.Routing is the libp2p router.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // Node 8 is joining, with the proxy a. It gets a message for the client c1, whose router is 4.

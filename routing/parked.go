@@ -3,8 +3,8 @@ package routing
 import (
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/mono"
 )
 
 // parkedSet is the part that holds the envelopes without a usable next hop.

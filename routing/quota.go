@@ -1,8 +1,8 @@
 package routing
 
 import (
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // Per-neighbor quota: to keep one neighbor from filling the router, a neighbor may have only as

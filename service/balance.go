@@ -13,8 +13,8 @@ import (
 	logging "github.com/ipfs/go-log/v2"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/replicas"
-	"github.com/tapestry-dolr/tapestry/internal/service/mux"
+	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/mux"
+	"github.com/tapestry-dolr/tapestry/locate/replicas"
 )
 
 // ready reports whether the replica has a working session.

@@ -13,10 +13,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
-	"github.com/tapestry-dolr/tapestry/internal/service/mux"
-	"github.com/tapestry-dolr/tapestry/internal/service/stack"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint"
+	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/mux"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/service/balancing"
-	"github.com/tapestry-dolr/tapestry/internal/service/mux"
+	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/balancing"
+	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/mux"
 )
 
 const (

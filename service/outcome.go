@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/replicas"
-	"github.com/tapestry-dolr/tapestry/internal/service/mux"
+	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/mux"
+	"github.com/tapestry-dolr/tapestry/locate/replicas"
 )
 
 // A call is a connection or a request that counts toward the load of a replica.

@@ -12,11 +12,11 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/internal/replicas"
-	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
-	"github.com/tapestry-dolr/tapestry/internal/service/mux"
-	"github.com/tapestry-dolr/tapestry/internal/service/stack"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint"
+	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/mux"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
+	"github.com/tapestry-dolr/tapestry/locate/replicas"
 )
 
 // reconnectBackoff gives the delays between attempts to open a session.

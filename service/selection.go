@@ -8,7 +8,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/tapestry-dolr/tapestry/internal/service/mux"
+	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/mux"
 )
 
 // maxSlow is the number of slow replicas that a call skips. More suggest a common cause.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/tapestry-dolr/tapestry/internal/service/balancing"
-	"github.com/tapestry-dolr/tapestry/internal/service/mux"
+	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/balancing"
+	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/mux"
 )
 
 type pickerSlot = balancing.Slot

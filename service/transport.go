@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/service/mux"
+	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/mux"
 )
 
 const (

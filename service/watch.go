@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/replicas"
+	"github.com/tapestry-dolr/tapestry/locate/replicas"
 )
 
 // A Replica describes a listener as a [Dialer] sees it.

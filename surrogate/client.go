@@ -1,8 +1,8 @@
 package surrogate
 
 import (
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // nextRouter returns the next hop for a client. Of the client's usable routers, it picks the one

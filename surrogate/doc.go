@@ -4,7 +4,7 @@
 //
 // Begin with [Tables.Next] in surrogate.go, which is NEXTHOP. It reads the table of
 // neighbormap/map.go, and routing/request.go forwards messages by its result. The join, in which
-// the surrogate inserts a new node, is in internal/core/membership (join.go, insert.go).
+// the surrogate inserts a new node, is in heartbeat/membership (join.go, insert.go).
 //
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry].

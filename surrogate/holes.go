@@ -3,8 +3,8 @@ package surrogate
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/neighbormap"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // Hole identifies an empty slot of the neighbor map.

@@ -3,7 +3,7 @@ package surrogate
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // Root returns the root of key among nodes: the node with the smallest surrogate distance δ to key.

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/surrogate"
 	"pgregory.net/rapid"
 )

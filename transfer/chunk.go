@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/shastate"
+	"github.com/tapestry-dolr/tapestry/internal/base/shastate"
 )
 
 // App is the application under which a [Server] must be registered.

@@ -17,7 +17,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/nodehost"
 )
 
 // CrowdApp is the application under which a [Crowd] must be registered.

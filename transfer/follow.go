@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/shastate"
+	"github.com/tapestry-dolr/tapestry/internal/base/shastate"
 )
 
 var (

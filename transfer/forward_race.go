@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
 )
 
 // A Rival is a source that may replace the peers of a [Forward] download. The download reads a

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/lru"
-	"github.com/tapestry-dolr/tapestry/internal/replicas"
+	"github.com/tapestry-dolr/tapestry/internal/base/lru"
+	"github.com/tapestry-dolr/tapestry/locate/replicas"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/replicas"
+	"github.com/tapestry-dolr/tapestry/locate/replicas"
 )
 
 // A race compares challengers with the sources that a download uses.

@@ -5,7 +5,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
 )
 
 // This file compares sources for callers that receive data outside a Download or Forward.

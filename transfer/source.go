@@ -11,8 +11,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/replicas"
-	"github.com/tapestry-dolr/tapestry/internal/shastate"
+	"github.com/tapestry-dolr/tapestry/internal/base/shastate"
+	"github.com/tapestry-dolr/tapestry/locate/replicas"
 )
 
 // stallTimeout is how long a server may take to accept a stream, or stay silent on it.

@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry/admission"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/apps/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
-	"github.com/tapestry-dolr/tapestry/internal/input"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // admitOptions holds the flags of the admit command.
@@ -44,11 +44,11 @@ the nodes: it can admit any node.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch {
 			case a.newKey != "" && (a.key != "" || len(args) > 0):
-				return cmdline.Usage(errors.New("--new-key cannot be combined with a peer ID or --key"))
+				return config.Usage(errors.New("--new-key cannot be combined with a peer ID or --key"))
 			case a.newKey != "":
 				return c.newOperator(a.newKey)
 			case len(args) == 0 || a.key == "":
-				return cmdline.Usage(errors.New("a peer ID and --key are required; use --new-key to generate an operator key"))
+				return config.Usage(errors.New("a peer ID and --key are required; use --new-key to generate an operator key"))
 			}
 			cfg, err := c.loadConfig(cmd)
 			if err != nil {
@@ -56,7 +56,7 @@ the nodes: it can admit any node.`,
 			}
 			node, err := c.toPeerID(cmd, args[0])
 			if err != nil {
-				return cmdline.Usage(err)
+				return config.Usage(err)
 			}
 			return c.certify(node, cfg.Network, a)
 		},
@@ -104,10 +104,10 @@ func (c *cli) certify(node, network string, a admitOptions) error {
 	}
 	p, err := peer.Decode(node)
 	if err != nil {
-		return cmdline.Usage(fmt.Errorf("%q is not a peer ID (see tapestry id): %w", node, input.IdentityError(node, err)))
+		return config.Usage(fmt.Errorf("%q is not a peer ID (see tapestry id): %w", node, input.IdentityError(node, err)))
 	}
 	if a.validity < time.Second {
-		return cmdline.Usage(fmt.Errorf("--for %v: want a duration such as 8760h", a.validity))
+		return config.Usage(fmt.Errorf("--for %v: want a duration such as 8760h", a.validity))
 	}
 	key, err := operatorKey(a.key)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/aggregate"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/apps/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
@@ -39,12 +39,12 @@ https://expr-lang.org).`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query, err := parseQuery(args[0])
 			if err != nil {
-				return cmdline.Usage(err)
+				return config.Usage(err)
 			}
 			return opts.run(cmd, c, func(nodes []tapestry.NodeInfo) error {
 				results, err := query.evaluate(nodes)
 				if err != nil {
-					return cmdline.Usage(err)
+					return config.Usage(err)
 				}
 				if name := query.unknownAttribute(nodes); name != "" {
 					fmt.Fprintf(c.Err, "note: no node has the attribute %s; if it is a string, quote it: \"%s\"\n", name, name)

@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/apps/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/chart"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
@@ -45,7 +45,7 @@ func run(args []string) int {
 	called, err := root.ExecuteContextC(context.Background())
 	c.commandPath = called.CommandPath()
 	if err != nil && !c.running {
-		err = cmdline.Usage(err)
+		err = config.Usage(err)
 	}
 	c.output.flush()
 	if err != nil {

@@ -18,10 +18,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/apps/control"
+	"github.com/tapestry-dolr/tapestry/apps/daemon"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/test/ostest"
 )
@@ -30,7 +29,7 @@ func TestExitCode(t *testing.T) {
 	for err, want := range map[error]code{
 		nil:                               exitOK,
 		errors.New("broken"):              exitError,
-		cmdline.Usage(errors.New("flag")): exitUsage,
+		config.Usage(errors.New("flag")):  exitUsage,
 		tapestry.ErrNotFound:              exitNotFound,
 		tapestry.ErrUnknown:               exitTimeout,
 		tapestry.ErrMaybeDelivered:        exitTimeout,

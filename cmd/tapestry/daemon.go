@@ -16,13 +16,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/localpath"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/apps/control"
+	"github.com/tapestry-dolr/tapestry/apps/daemon"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/logtap"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+	"github.com/tapestry-dolr/tapestry/internal/base/localpath"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
@@ -106,7 +105,7 @@ func (c *cli) serve(ctx context.Context, cmd *cobra.Command, hangups <-chan os.S
 		return err
 	}
 	if cmd.Name() == "join" && cfg.Join == "" && cfg.JoinFile == "" {
-		return cmdline.Usage(errors.New("missing token: run tapestry invite at a member"))
+		return config.Usage(errors.New("missing token: run tapestry invite at a member"))
 	}
 	log := c.output.log
 	c.output.level.Set(cfg.Level())

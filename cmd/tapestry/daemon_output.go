@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/logtap"
-	"github.com/tapestry-dolr/tapestry/internal/health"
+	"github.com/tapestry-dolr/tapestry/internal/base/health"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
+	"github.com/tapestry-dolr/tapestry/apps/daemon"
 )
 
 // handleSignals handles a daemon's signals until the process exits. The first SIGINT or SIGTERM

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/demo"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/demo"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/docs"
 )
@@ -40,13 +40,13 @@ join and download (default: 1m).`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if dir != "" {
 				if info, err := os.Stat(dir); err != nil || !info.IsDir() {
-					return cmdline.Usage(fmt.Errorf("--dir %s: not a directory", dir))
+					return config.Usage(fmt.Errorf("--dir %s: not a directory", dir))
 				}
 				cfg.Files = os.DirFS(dir)
 			}
 			cfg.Timeout = c.timeout
 			if err := cfg.Validate(); err != nil {
-				return cmdline.Usage(err)
+				return config.Usage(err)
 			}
 			if !cmd.Flags().Changed("seed") {
 				cfg.Seed = rand.Uint64()

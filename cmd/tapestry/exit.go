@@ -9,12 +9,12 @@ import (
 	"syscall"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/apps/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
-	"github.com/tapestry-dolr/tapestry/internal/health"
-	"github.com/tapestry-dolr/tapestry/internal/service/formats"
-	"github.com/tapestry-dolr/tapestry/internal/service/journal"
+	"github.com/tapestry-dolr/tapestry/internal/base/formats"
+	"github.com/tapestry-dolr/tapestry/internal/base/health"
+	"github.com/tapestry-dolr/tapestry/internal/feature/publisher/journal"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
@@ -49,7 +49,7 @@ func exitCode(err error) code {
 	switch {
 	case err == nil:
 		return exitOK
-	case cmdline.IsUsage(err), errors.Is(err, tapestry.ErrOption):
+	case config.IsUsage(err), errors.Is(err, tapestry.ErrOption):
 		return exitUsage
 	case errors.Is(err, tapestry.ErrNotAdmitted): // also if other seeds have timed out
 		return exitError
@@ -76,7 +76,7 @@ func (c *cli) hint(err error) string {
 	case errors.As(err, new(inaccessibleError)):
 		return "the file exists, but the daemon cannot read it: tapestry.service hides home directories and /tmp, and a container has its own " +
 			"file system; give the daemon access to the file and its directory, or run a daemon as the file's owner (docs/operations.md)"
-	case cmdline.IsUsage(err):
+	case config.IsUsage(err):
 		return "see " + c.commandPath + " --help"
 	case errors.Is(err, tapestry.ErrNotAdmitted):
 		return "run tapestry invite at a member of the overlay, and use the command that it prints; in a locked overlay, only the signer can invite"

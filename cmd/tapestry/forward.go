@@ -17,11 +17,11 @@ import (
 	"golang.org/x/term"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/apps/control"
+	"github.com/tapestry-dolr/tapestry/apps/tunnel"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
-	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
 )
 
 // servicesTimeout is the default timeout of tapestry services.
@@ -55,13 +55,13 @@ To expose a server permanently, use the daemon's setting expose.`,
   tapestry expose db 5432 --allow PEER_ID`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			spec := forward.ExposeSpec{Name: args[0], Backend: forward.ExpandAddress(args[1])}
+			spec := tunnel.ExposeSpec{Name: args[0], Backend: tunnel.ExpandAddress(args[1])}
 			err := setOptions(options, spec.Set)
 			if err == nil && spec.CheckCA != "" { // The daemon has another working directory.
 				spec.CheckCA, err = filepath.Abs(spec.CheckCA)
 			}
 			if err := cmp.Or(err, spec.Validate()); err != nil {
-				return cmdline.Usage(err)
+				return config.Usage(err)
 			}
 			client, err := c.client(cmd, 0)
 			if err != nil {
@@ -69,7 +69,7 @@ To expose a server permanently, use the daemon's setting expose.`,
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGTERM)
 			defer stop()
-			active, err := c.keepRunning(ctx, func(emit func(forward.Event)) error { return client.Expose(ctx, spec, emit) })
+			active, err := c.keepRunning(ctx, func(emit func(tunnel.Event)) error { return client.Expose(ctx, spec, emit) })
 			if err == nil && active { // Wait for the drain, so that the caller can then stop the server.
 				_, err = client.Unexpose(context.WithoutCancel(ctx), control.UnexposeRequest{Name: spec.Name, Backend: spec.Backend})
 			}
@@ -116,7 +116,7 @@ To keep the port open permanently, use the daemon's setting connect.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			spec := forward.ConnectSpec{Name: args[0]}
+			spec := tunnel.ConnectSpec{Name: args[0]}
 			err := setOptions(options, func(key, value string) (err error) {
 				if key == "peer" {
 					value, err = c.toPeerID(cmd, value)
@@ -124,11 +124,11 @@ To keep the port open permanently, use the daemon's setting connect.`,
 				return cmp.Or(err, spec.Set(key, value))
 			})
 			if err == nil && !stdio {
-				spec.Listen = forward.ExpandAddress(args[1])
+				spec.Listen = tunnel.ExpandAddress(args[1])
 				err = spec.Validate()
 			}
 			if err != nil {
-				return cmdline.Usage(err)
+				return config.Usage(err)
 			}
 			client, err := c.client(cmd, 0)
 			if err != nil {
@@ -137,7 +137,7 @@ To keep the port open permanently, use the daemon's setting connect.`,
 			if stdio {
 				return pipeStdio(cmd.Context(), client, spec)
 			}
-			_, err = c.keepRunning(cmd.Context(), func(emit func(forward.Event)) error { return client.Connect(cmd.Context(), spec, emit) })
+			_, err = c.keepRunning(cmd.Context(), func(emit func(tunnel.Event)) error { return client.Connect(cmd.Context(), spec, emit) })
 			return err
 		},
 	}
@@ -162,7 +162,7 @@ func setOptions(flags *pflag.FlagSet, set func(key, value string) error) (err er
 
 // pipeStdio connects standard input and output to a replica until both directions have ended. It
 // does not wait for input from a terminal after the server has finished.
-func pipeStdio(ctx context.Context, client *control.Client, spec forward.ConnectSpec) error {
+func pipeStdio(ctx context.Context, client *control.Client, spec tunnel.ConnectSpec) error {
 	pipe, err := client.OpenPipe(ctx, spec)
 	if err != nil {
 		return err
@@ -203,10 +203,10 @@ const reconnectInterval = time.Second
 // keepRunning runs an operation of the daemon until ctx is done, and prints its events. Once it has
 // started, it is repeated after any error, so that it outlasts a restart of the daemon. active
 // reports whether it was running in the end.
-func (c *cli) keepRunning(ctx context.Context, run func(emit func(forward.Event)) error) (active bool, err error) {
+func (c *cli) keepRunning(ctx context.Context, run func(emit func(tunnel.Event)) error) (active bool, err error) {
 	for started, last := false, ""; ; {
 		active = false
-		err = run(func(e forward.Event) {
+		err = run(func(e tunnel.Event) {
 			started, active, last = true, true, ""
 			c.printEvent(e)
 		})
@@ -215,7 +215,7 @@ func (c *cli) keepRunning(ctx context.Context, run func(emit func(forward.Event)
 		}
 		if err.Error() != last {
 			last = err.Error()
-			c.printEvent(forward.Event{Warning: true, Text: last + "; retrying"})
+			c.printEvent(tunnel.Event{Warning: true, Text: last + "; retrying"})
 		}
 		if !job.Sleep(ctx, reconnectInterval) {
 			return false, nil
@@ -224,7 +224,7 @@ func (c *cli) keepRunning(ctx context.Context, run func(emit func(forward.Event)
 }
 
 // printEvent prints a change of a service. A closed output does not stop the service.
-func (c *cli) printEvent(e forward.Event) {
+func (c *cli) printEvent(e tunnel.Event) {
 	e.Text = c.annotate(e.Text)
 	if e.Warning && !c.JSON {
 		fmt.Fprintln(c.Err, "warning:", termui.Escape(e.Text))

@@ -10,10 +10,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/bulk"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/apps/control"
+	"github.com/tapestry-dolr/tapestry/apps/files/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/fromlist"
 )
 
 // bulkOptions implements the --from mode of publish and unpublish, which applies one operation to
@@ -58,7 +58,7 @@ func (s *bulkOptions) run(c *cli, cmd *cobra.Command) error {
 	} else if s.from != "-" {
 		f, err := os.Open(s.from)
 		if err != nil {
-			return cmdline.Usage(err)
+			return config.Usage(err)
 		}
 		defer f.Close()
 		in = f
@@ -68,7 +68,7 @@ func (s *bulkOptions) run(c *cli, cmd *cobra.Command) error {
 		return err
 	}
 	missing := 0
-	err = bulk.Run(&c.UI, in, bulk.Operation{
+	err = fromlist.Run(&c.UI, in, fromlist.Operation{
 		Source: source, Verb: s.verb,
 		Send: func(guids []tapestry.GUID) (control.ObjectsReply, error) {
 			reply, err := s.do(client, cmd.Context(), control.ObjectsRequest{App: tapestry.AppID(s.app), GUIDs: guids})

@@ -20,15 +20,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/delta"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/download"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/hosts"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/localpath"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/apps/control"
+	"github.com/tapestry-dolr/tapestry/apps/files/content"
+	"github.com/tapestry-dolr/tapestry/apps/files/delta"
+	"github.com/tapestry-dolr/tapestry/apps/files/download"
+	"github.com/tapestry-dolr/tapestry/apps/files/folder"
+	"github.com/tapestry-dolr/tapestry/apps/hostnames"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+	"github.com/tapestry-dolr/tapestry/internal/base/localpath"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
@@ -103,28 +103,28 @@ repeated. --timeout limits only the time without data.`,
 
 func (g *getCommand) run(name string) (err error) {
 	if g.JSON && g.to == "" {
-		return cmdline.Usage(errors.New("--json requires -o FILE, because the file's content would go to standard output"))
+		return config.Usage(errors.New("--json requires -o FILE, because the file's content would go to standard output"))
 	}
 	if g.digest, err = content.ParseDigest(name); err != nil {
-		return cmdline.Usage(err)
+		return config.Usage(err)
 	}
 	g.guid = tapestry.GUID(g.digest)
 	patterns, err := folder.ResolvePatterns(g.to, g.exclude)
 	if err := cmp.Or(err, g.options.Exclude.Add(patterns)); err != nil {
-		return cmdline.Usage(err)
+		return config.Usage(err)
 	}
 	info, err := os.Stat(g.to)
 	isNoDirectory := err == nil && !info.IsDir()
 	inOrder := g.to == "" || (isNoDirectory && !info.Mode().IsRegular())
 	switch {
 	case g.options.Delete && !g.options.Update:
-		return cmdline.Usage(errors.New("--delete requires --update"))
+		return config.Usage(errors.New("--delete requires --update"))
 	case g.folderOnly() && g.raw:
-		return cmdline.Usage(errors.New("--raw cannot be combined with --update, --dry-run, --exclude, --perms or --times"))
+		return config.Usage(errors.New("--raw cannot be combined with --update, --dry-run, --exclude, --perms or --times"))
 	case g.folderOnly() && (inOrder || isNoDirectory):
-		return cmdline.Usage(errors.New("--update, --dry-run, --exclude, --perms and --times require -o with a directory"))
+		return config.Usage(errors.New("--update, --dry-run, --exclude, --perms and --times require -o with a directory"))
 	case inOrder && g.share:
-		return cmdline.Usage(errors.New("--share requires -o with a file or directory"))
+		return config.Usage(errors.New("--share requires -o with a file or directory"))
 	case !inOrder && err != nil && !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
@@ -151,7 +151,7 @@ func (g *getCommand) run(name string) (err error) {
 	g.getter = g.newGetter()
 	err = g.toDisk(ctx, info)
 	if errors.Is(err, download.ErrNotFolder) {
-		return cmdline.Usage(fmt.Errorf("%w: omit --update, --dry-run, --exclude, --perms and --times", err))
+		return config.Usage(fmt.Errorf("%w: omit --update, --dry-run, --exclude, --perms and --times", err))
 	}
 	return err
 }
@@ -175,7 +175,7 @@ func (g *getCommand) toStream(ctx context.Context) error {
 		return err
 	}
 	if download.BeginsManifest(start) && !g.raw {
-		return cmdline.Usage(fmt.Errorf("the object is a folder; download it with: tapestry get %s -o DIR%s", g.guid, stateFlag(g.cmd)))
+		return config.Usage(fmt.Errorf("the object is a folder; download it with: tapestry get %s -o DIR%s", g.guid, stateFlag(g.cmd)))
 	}
 	if g.to == "" {
 		return download.CopyVerified(g.Out, in, g.digest)
@@ -296,7 +296,7 @@ func (g *getCommand) printFile(path string, got control.Fetched) error {
 	g.bar.Clear()
 	got = g.withHost(got)
 	return g.Print(got, func(w io.Writer) {
-		termui.Row(w, fmt.Sprintf("%s, %s from %s, %s away, %s", path, termui.Size(got.Size), hosts.Label(got.Replica.ID, got.Replica.Host),
+		termui.Row(w, fmt.Sprintf("%s, %s from %s, %s away, %s", path, termui.Size(got.Size), hostnames.Label(got.Replica.ID, got.Replica.Host),
 			rtt(got.Replica), termui.Count(got.Hops, "hop")))
 	})
 }

@@ -13,12 +13,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/apps/control"
+	"github.com/tapestry-dolr/tapestry/apps/files/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
-	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
-	"github.com/tapestry-dolr/tapestry/internal/service/stores"
+	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stores"
 )
 
 func (c *cli) locate() *cobra.Command {
@@ -210,7 +210,7 @@ func firstAddr(r control.Replica) string {
 func parseGUID(app tapestry.AppID, arg string) (tapestry.GUID, error) {
 	g, err := content.ParseObject(app, arg)
 	if err != nil {
-		return g, cmdline.Usage(err)
+		return g, config.Usage(err)
 	}
 	return g, nil
 }
@@ -224,7 +224,7 @@ func (c *cli) resolveObject(cmd *cobra.Command, app tapestry.AppID, arg string) 
 			err = errors.New("a path names an object of a content store: add --app with the store's application")
 		}
 		if err != nil {
-			return tapestry.GUID{}, app, cmdline.Usage(err)
+			return tapestry.GUID{}, app, config.Usage(err)
 		}
 		return path.GUID(), app, nil
 	}

@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/apps/control"
 )
 
 func TestLocatePrintsTheURLOfTheCleanedPath(t *testing.T) {

@@ -12,7 +12,7 @@ package main
 import (
 	"os"
 
-	"github.com/tapestry-dolr/tapestry/internal/health"
+	"github.com/tapestry-dolr/tapestry/internal/base/health"
 )
 
 func main() {

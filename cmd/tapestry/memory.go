@@ -9,7 +9,7 @@ import (
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 
-	"github.com/tapestry-dolr/tapestry/internal/host/gcpace"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/gcpace"
 )
 
 // memoryLimitInterval is how often the cgroup's memory limit is reread. Kubernetes can resize a

@@ -13,10 +13,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/apps/containers"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/pullers"
-	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/addrs"
 )
 
 // defaultRegistries are the registries that Podman is configured for unless --registry is given.
@@ -37,7 +37,7 @@ The mirror is also a package cache for apt, pip, npm and others; see docs/packag
   sudo tapestry mirror uninstall containerd`,
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			return cmdline.Usage(errors.New("want a subcommand, such as install"))
+			return config.Usage(errors.New("want a subcommand, such as install"))
 		},
 	}
 	// These may precede install and uninstall, which parse them.
@@ -49,7 +49,7 @@ The mirror is also a package cache for apt, pip, npm and others; see docs/packag
 }
 
 // runtimeFlags adds the flags that select a runtime's configuration.
-func runtimeFlags(cmd *cobra.Command, o *pullers.Options) {
+func runtimeFlags(cmd *cobra.Command, o *containers.Options) {
 	flags := cmd.Flags()
 	flags.StringVar(&o.Root, "root", "/", "root of the file system that holds the container runtime's configuration")
 	flags.StringArrayVar(&o.HostsDirs, "hosts-dir", nil, "containerd's hosts directory, instead of config_path in config.toml; repeatable")
@@ -58,26 +58,26 @@ func runtimeFlags(cmd *cobra.Command, o *pullers.Options) {
 }
 
 // runtimeCommand returns a command that edits the configuration of the runtime in its argument.
-func runtimeCommand(verb string, o *pullers.Options, run func(context.Context, pullers.Puller) error) *cobra.Command {
+func runtimeCommand(verb string, o *containers.Options, run func(context.Context, containers.Puller) error) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:  verb + " containerd|podman|docker|k3s|rke2",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.Mirror = addrs.LoopbackIfPort(o.Mirror)
-			p, err := pullers.Find(args[0])
+			p, err := containers.Find(args[0])
 			if err != nil {
-				return cmdline.Usage(err)
+				return config.Usage(err)
 			}
 			for _, name := range []string{"hosts-dir", "containerd-config", "containerd-version", "force"} {
 				if cmd.Flags().Changed(name) && p.Name != "containerd" {
-					return cmdline.Usage(fmt.Errorf("--%s applies only to containerd", name))
+					return config.Usage(fmt.Errorf("--%s applies only to containerd", name))
 				}
 			}
 			err = run(cmd.Context(), p)
 			switch {
-			case errors.Is(err, pullers.ErrAddress), errors.Is(err, pullers.ErrRegistryName), errors.Is(err, pullers.ErrVersion),
-				errors.Is(err, pullers.ErrUpstream):
-				return cmdline.Usage(err)
+			case errors.Is(err, containers.ErrAddress), errors.Is(err, containers.ErrRegistryName), errors.Is(err, containers.ErrVersion),
+				errors.Is(err, containers.ErrUpstream):
+				return config.Usage(err)
 			case errors.Is(err, os.ErrPermission) && os.Geteuid() > 0:
 				return fmt.Errorf("%w: run this command with sudo", err)
 			}
@@ -90,9 +90,9 @@ func runtimeCommand(verb string, o *pullers.Options, run func(context.Context, p
 }
 
 func (c *cli) mirrorInstall() *cobra.Command {
-	var o pullers.Options
+	var o containers.Options
 	var watch bool
-	cmd := runtimeCommand("install", &o, func(ctx context.Context, p pullers.Puller) error {
+	cmd := runtimeCommand("install", &o, func(ctx context.Context, p containers.Puller) error {
 		if watch {
 			return c.watchInstall(ctx, p, o)
 		}
@@ -114,9 +114,9 @@ The exit code is 1 if the runtime will not use the mirror; the message says what
 }
 
 func (c *cli) mirrorUninstall() *cobra.Command {
-	var o pullers.Options
+	var o containers.Options
 	var cmd *cobra.Command
-	cmd = runtimeCommand("uninstall", &o, func(_ context.Context, p pullers.Puller) error {
+	cmd = runtimeCommand("uninstall", &o, func(_ context.Context, p containers.Puller) error {
 		if !cmd.Flags().Changed("root") {
 			o = atSavedLocation(p, o)
 		}
@@ -130,7 +130,7 @@ was edited since, only the mirror's entries are removed.`
 
 // install adds the mirror. A watching process uninstalls it again, often in a container without a
 // writable home, so it does not report that it cannot save the location.
-func (c *cli) install(p pullers.Puller, o pullers.Options, isWatching bool) error {
+func (c *cli) install(p containers.Puller, o containers.Options, isWatching bool) error {
 	r, err := p.Apply(o)
 	if err != nil {
 		return err
@@ -144,7 +144,7 @@ func (c *cli) install(p pullers.Puller, o pullers.Options, isWatching bool) erro
 	return r.Problem
 }
 
-func (c *cli) uninstall(p pullers.Puller, o pullers.Options) error {
+func (c *cli) uninstall(p containers.Puller, o containers.Options) error {
 	r, err := p.Revert(o)
 	if err != nil {
 		return err
@@ -158,7 +158,7 @@ func (c *cli) uninstall(p pullers.Puller, o pullers.Options) error {
 
 // watchInstall keeps the mirror installed until a signal arrives, and then uninstalls it. Only a
 // failure of the first installation ends it early.
-func (c *cli) watchInstall(ctx context.Context, p pullers.Puller, o pullers.Options) error {
+func (c *cli) watchInstall(ctx context.Context, p containers.Puller, o containers.Options) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	if err := c.install(p, o, true); err != nil {
@@ -189,16 +189,16 @@ func (c *cli) watchInstall(ctx context.Context, p pullers.Puller, o pullers.Opti
 
 // printReport prints the changed files, the registries that bypass the mirror, and the command to
 // run next.
-func (c *cli) printReport(r pullers.Report, next string) error {
+func (c *cli) printReport(r containers.Report, next string) error {
 	if len(r.Changed) == 0 && r.File == "" {
 		next = ""
 	}
 	result := struct {
-		Changed  string           `json:"changed"` // the principal file, even if it was up to date
-		Files    []string         `json:"files,omitempty"`
-		Bypassed []pullers.Bypass `json:"bypassed,omitempty"`
-		Notes    []string         `json:"notes,omitempty"`
-		Next     string           `json:"next,omitempty"`
+		Changed  string              `json:"changed"` // the principal file, even if it was up to date
+		Files    []string            `json:"files,omitempty"`
+		Bypassed []containers.Bypass `json:"bypassed,omitempty"`
+		Notes    []string            `json:"notes,omitempty"`
+		Next     string              `json:"next,omitempty"`
 	}{cmp.Or(r.File, cmp.Or(r.Changed...)), r.Changed, r.Bypassed, r.Notes, next}
 	return c.Print(result, func(w io.Writer) {
 		if len(r.Changed) == 0 && r.Problem == nil {

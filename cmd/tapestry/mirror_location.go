@@ -8,9 +8,9 @@ import (
 	"reflect"
 	"strings"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/pullers"
-	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/apps/containers"
+	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
 )
 
 // A runtimeLocation holds the flags that select a runtime's configuration. It is zero for the
@@ -27,7 +27,7 @@ type installation struct {
 	Mirror string `json:"mirror"` // Docker, k3s and RKE2 reveal the mirror only by its address.
 }
 
-func locationOf(o pullers.Options) runtimeLocation {
+func locationOf(o containers.Options) runtimeLocation {
 	l := runtimeLocation{HostsDirs: o.HostsDirs, ContainerdConfig: o.ContainerdConfig}
 	if o.Root != "/" && o.Root != "" {
 		l.Root, _ = filepath.Abs(o.Root) // It fails only if o.Root cannot be opened either.
@@ -54,7 +54,7 @@ func (l runtimeLocation) flags() (text string) {
 
 // locationFile returns the path of a runtime's saved location, or "" if the user has no home. It is
 // outside the state directory, which may belong to another user.
-func locationFile(p pullers.Puller) string {
+func locationFile(p containers.Puller) string {
 	home := config.DataHome(os.Environ(), config.HomeDir())
 	if home == "" {
 		return ""
@@ -63,7 +63,7 @@ func locationFile(p pullers.Puller) string {
 }
 
 // saveLocation saves the location of an installation, unless it is the default one.
-func saveLocation(p pullers.Puller, o pullers.Options) error {
+func saveLocation(p containers.Puller, o containers.Options) error {
 	l, file := locationOf(o), locationFile(p)
 	if l.isDefault() {
 		return nil
@@ -78,7 +78,7 @@ func saveLocation(p pullers.Puller, o pullers.Options) error {
 }
 
 // savedLocation returns the default location if none is saved, or its file is unreadable.
-func savedLocation(p pullers.Puller) (l installation) {
+func savedLocation(p containers.Puller) (l installation) {
 	text, err := os.ReadFile(locationFile(p))
 	if err != nil || json.Unmarshal(text, &l) != nil {
 		return installation{}
@@ -88,7 +88,7 @@ func savedLocation(p pullers.Puller) (l installation) {
 
 // atSavedLocation returns o with the saved location, if o has none, and the mirror is installed
 // only there.
-func atSavedLocation(p pullers.Puller, o pullers.Options) pullers.Options {
+func atSavedLocation(p containers.Puller, o containers.Options) containers.Options {
 	l := savedLocation(p)
 	if l.isDefault() || !locationOf(o).isDefault() {
 		return o
@@ -97,7 +97,7 @@ func atSavedLocation(p pullers.Puller, o pullers.Options) pullers.Options {
 	saved.Root = l.Root
 	saved.HostsDirs = l.HostsDirs
 	saved.ContainerdConfig = l.ContainerdConfig
-	inspect := func(o pullers.Options) pullers.Report {
+	inspect := func(o containers.Options) containers.Report {
 		o.Mirror = l.Mirror
 		r, _ := p.Inspect(o) // The caller meets the same errors.
 		return r
@@ -111,7 +111,7 @@ func atSavedLocation(p pullers.Puller, o pullers.Options) pullers.Options {
 }
 
 // forgetLocation deletes the saved location if it is that of o.
-func forgetLocation(p pullers.Puller, o pullers.Options) {
+func forgetLocation(p containers.Puller, o containers.Options) {
 	if reflect.DeepEqual(savedLocation(p).runtimeLocation, locationOf(o)) {
 		_ = os.Remove(locationFile(p)) // A location without the mirror is ignored.
 	}

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 	"oras.land/oras-go/v2/registry/remote/credentials"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/hosts"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/apps/control"
+	"github.com/tapestry-dolr/tapestry/apps/hostnames"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
@@ -68,7 +68,7 @@ func preheatScopeFlags(cmd *cobra.Command, q *mirror.PreheatRequest) {
 func (c *cli) preheat(cmd *cobra.Command, name string, q mirror.PreheatRequest) error {
 	q.Name = name
 	if err := q.Validate(); err != nil {
-		return cmdline.Usage(err)
+		return config.Usage(err)
 	}
 	client, err := c.client(cmd, 0)
 	if err != nil {
@@ -135,7 +135,7 @@ func preheatTable(w io.Writer, report mirror.PreheatReport) {
 		if n.Reason != "" {
 			result += ": " + n.Reason
 		}
-		termui.Row(w, fmt.Sprintf("%.12s", n.Node), cmp.Or(hosts.Clean(n.Host), "-"), cmp.Or(n.Zone, "-"), size, result)
+		termui.Row(w, fmt.Sprintf("%.12s", n.Node), cmp.Or(hostnames.Clean(n.Host), "-"), cmp.Or(n.Zone, "-"), size, result)
 	}
 	for _, part := range report.Missing {
 		termui.Row(w, part.Prefix.String()+"…", "-", "-", "-", "not listed: "+part.Reason)

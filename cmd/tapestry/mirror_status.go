@@ -8,14 +8,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/pullers"
+	"github.com/tapestry-dolr/tapestry/apps/containers"
+	"github.com/tapestry-dolr/tapestry/apps/control"
 )
 
 // addRuntimeBypasses adds the registries that this host's runtimes do not pull through the mirror.
 // The command reads their configuration, because the daemon may not be allowed to. isUsed reports
 // whether any runtime is configured for the mirror.
-func addRuntimeBypasses(s *control.MirrorStatus, o pullers.Options) (isUsed bool) {
+func addRuntimeBypasses(s *control.MirrorStatus, o containers.Options) (isUsed bool) {
 	o.Upstreams = s.Upstreams
 	if len(o.HostsDirs) == 0 && o.Root == "/" && o.ContainerdConfig == "" {
 		o.HostsDirs = mountedHostsDirs()
@@ -57,7 +57,7 @@ func isPackageCache(s *control.MirrorStatus) bool {
 	}
 	origins := strings.TrimPrefix(s.Bypassed[i].Reason, "--mirror-origin allows only ")
 	for pattern := range strings.SplitSeq(origins, ", ") {
-		for _, registry := range pullers.PublicRegistries {
+		for _, registry := range containers.PublicRegistries {
 			if allowed, _ := path.Match(pattern, registry); allowed {
 				return false
 			}

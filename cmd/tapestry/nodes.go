@@ -13,11 +13,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/hosts"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/apps/control"
+	"github.com/tapestry-dolr/tapestry/apps/hostnames"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
-	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
 )
 
 func (c *cli) nodes() *cobra.Command {
@@ -58,7 +58,7 @@ type namedNode struct {
 func namedNodes(nodes []tapestry.NodeInfo) []namedNode {
 	all := []namedNode{}
 	for _, n := range nodes {
-		all = append(all, namedNode{n, hosts.NameOf(n)})
+		all = append(all, namedNode{n, hostnames.NameOf(n)})
 	}
 	return all
 }
@@ -84,7 +84,7 @@ func nodesTable(w io.Writer, nodes []tapestry.NodeInfo) {
 			value := n.Attributes[name]
 			switch {
 			case name == "host":
-				value = hosts.NameOf(n)
+				value = hostnames.NameOf(n)
 			case name == "mode" && value == tapestry.ModeServer.String(): // A server is a node that has an object.
 				value = "member"
 			}
@@ -112,7 +112,7 @@ const watchInterval = 2 * time.Second
 func (q *nodesOptions) run(cmd *cobra.Command, c *cli, show func([]tapestry.NodeInfo) error) error {
 	prefix, err := tapestry.ParsePrefix(q.prefix)
 	if err != nil {
-		return cmdline.Usage(err)
+		return config.Usage(err)
 	}
 	client, err := c.client(cmd, tapestry.DefaultTimeout)
 	if err != nil {

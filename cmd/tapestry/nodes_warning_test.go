@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/apps/control"
 )
 
 func TestNodesWarnsOfIncompleteList(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/apps/control"
+	"github.com/tapestry-dolr/tapestry/apps/files/folder"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
@@ -46,7 +46,7 @@ Kubo, use "tapestry daemon --ipfs".`,
 			}
 			q, err := publishRequest(args, exclude, include)
 			if err != nil {
-				return cmdline.Usage(err)
+				return config.Usage(err)
 			}
 			client, err := c.client(cmd, 0)
 			if err != nil {

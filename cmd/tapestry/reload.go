@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/apps/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 )
@@ -47,7 +47,7 @@ restriction, and also works while the daemon is stopped.`,
 				return c.dropRestriction(cmd, q.Restriction, err)
 			}
 			if err != nil && c.configErr != nil {
-				return cmdline.Usage(err)
+				return config.Usage(err)
 			}
 			if err != nil {
 				return err

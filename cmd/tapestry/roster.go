@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/hosts"
+	"github.com/tapestry-dolr/tapestry/apps/control"
+	"github.com/tapestry-dolr/tapestry/apps/hostnames"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
@@ -53,7 +53,7 @@ func (c *cli) listRoster(cmd *cobra.Command) error {
 func membersTable(w io.Writer, members []tapestry.Member) {
 	termui.Row(w, "NODE", "HOST", "JOINED", "INVITATION", "STATE")
 	for _, m := range members {
-		termui.Row(w, m.ID, cmp.Or(hosts.Clean(m.Name), "-"), dateText(m.Joined), cmp.Or(m.Invitation, "-"), memberState(m))
+		termui.Row(w, m.ID, cmp.Or(hostnames.Clean(m.Name), "-"), dateText(m.Joined), cmp.Or(m.Invitation, "-"), memberState(m))
 	}
 }
 

@@ -10,11 +10,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/hosts"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/apps/control"
+	"github.com/tapestry-dolr/tapestry/apps/hostnames"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
-	"github.com/tapestry-dolr/tapestry/internal/input"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 func (c *cli) route() *cobra.Command {
@@ -27,10 +27,10 @@ func (c *cli) route() *cobra.Command {
 		Args:  cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if node && surrogate {
-				return cmdline.Usage(errors.New("--node and --surrogate are mutually exclusive"))
+				return config.Usage(errors.New("--node and --surrogate are mutually exclusive"))
 			}
 			if raced && (node || surrogate) {
-				return cmdline.Usage(errors.New("--raced applies only to messages to objects"))
+				return config.Usage(errors.New("--raced applies only to messages to objects"))
 			}
 			client, err := c.client(cmd, tapestry.DefaultTimeout)
 			if err != nil {
@@ -77,7 +77,7 @@ func parseTarget(app tapestry.AppID, text string) (tapestry.ID, control.Target, 
 	if id, err := tapestry.ParseID(inner); err == nil {
 		return id, control.ToObject, nil
 	}
-	if id, ok := hosts.ParseIdentity(text); ok {
+	if id, ok := hostnames.ParseIdentity(text); ok {
 		return id, control.ToNode, nil
 	}
 	id, err := parseGUID(app, text)
@@ -95,10 +95,10 @@ func resolveTarget(ctx context.Context, client *control.Client, text string, inv
 
 func routeTable(w io.Writer, a control.RouteReply, names map[tapestry.ID]string) {
 	termui.Row(w, "reply", a.Reply)
-	termui.Row(w, "from", hosts.Label(a.Replica.ID, a.Replica.Host))
+	termui.Row(w, "from", hostnames.Label(a.Replica.ID, a.Replica.Host))
 	termui.Row(w, "rtt", termui.Millis(a.RTTMs))
 	termui.Row(w, "hops", a.Hops)
 	for i, id := range a.Path {
-		termui.Row(w, map[bool]string{true: "path", false: ""}[i == 0], hosts.Label(id, names[id]))
+		termui.Row(w, map[bool]string{true: "path", false: ""}[i == 0], hostnames.Label(id, names[id]))
 	}
 }

@@ -9,9 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/setting"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/apps/config/setting"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
@@ -34,7 +33,7 @@ func daemonFlags(flags *pflag.FlagSet) {
 func daemonConfig(cmd *cobra.Command) (config.Config, error) {
 	cfg, err := config.Load(configSources(cmd))
 	if err != nil {
-		return cfg, cmdline.Usage(err)
+		return cfg, config.Usage(err)
 	}
 	return cfg, nil
 }

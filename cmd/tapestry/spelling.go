@@ -9,9 +9,9 @@ import (
 	"github.com/multiformats/go-multihash"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/internal/input"
+	"github.com/tapestry-dolr/tapestry/apps/control"
+	"github.com/tapestry-dolr/tapestry/apps/files/content"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // A SHA-256 names two objects: one as a plain digest, and one as a multihash or in a CID.

@@ -16,12 +16,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/bulk"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/localpath"
+	"github.com/tapestry-dolr/tapestry/apps/config"
+	"github.com/tapestry-dolr/tapestry/apps/control"
+	"github.com/tapestry-dolr/tapestry/apps/files/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/fromlist"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+	"github.com/tapestry-dolr/tapestry/internal/base/localpath"
 )
 
 func (c *cli) unpublish() *cobra.Command {
@@ -114,7 +114,7 @@ type selection struct {
 // requests splits the selection into chunks for the daemon. A file is omitted if its whole object
 // is selected too.
 func (n *selection) requests() (all []control.UnpublishRequest) {
-	for some := range slices.Chunk(n.guids, bulk.ChunkSize) {
+	for some := range slices.Chunk(n.guids, fromlist.ChunkSize) {
 		all = append(all, control.UnpublishRequest{GUIDs: some})
 	}
 	files := slices.DeleteFunc(n.files, func(f control.Object) bool {
@@ -125,7 +125,7 @@ func (n *selection) requests() (all []control.UnpublishRequest) {
 	for _, f := range files {
 		n.names[f.GUID] = f.Path
 	}
-	for some := range slices.Chunk(files, bulk.ChunkSize/2) { // Paths are longer than GUIDs.
+	for some := range slices.Chunk(files, fromlist.ChunkSize/2) { // Paths are longer than GUIDs.
 		all = append(all, control.UnpublishRequest{GUIDs: []tapestry.GUID{}, Files: some})
 	}
 	return all
@@ -184,7 +184,7 @@ func (n *selection) add(ctx context.Context, client *control.Client, args []stri
 		}
 	}
 	if len(args) == n.unrecognized {
-		return cmdline.Usage(errors.New(n.failed[0].Reason))
+		return config.Usage(errors.New(n.failed[0].Reason))
 	}
 	return nil
 }
@@ -276,7 +276,7 @@ func (n *selection) isWithdrawn(path string) bool {
 func (n *selection) addPath(arg string) error {
 	path, err := control.ParsePath(arg)
 	if err != nil {
-		return cmdline.Usage(err)
+		return config.Usage(err)
 	}
 	if strings.HasPrefix(arg, "file://") {
 		arg = path

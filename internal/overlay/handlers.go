@@ -3,7 +3,7 @@ package overlay
 import (
 	"context"
 
-	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/p2p"
 )
 
 // The types with which a service receives messages and streams.

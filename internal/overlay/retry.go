@@ -12,7 +12,7 @@ import (
 	"github.com/ipfs/go-log/v2"
 	"golang.org/x/time/rate"
 
-	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
 )
 
 var retryLogger = log.Logger("tapestry/rt")

@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/test/logtest"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
 )
 
 func TestRetryByError(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/ipfs/go-datastore"
 
-	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
 )
 
 // StoreGrace is how long a call whose context is done still waits for the datastore. It lets a

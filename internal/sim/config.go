@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/input"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 	"github.com/tapestry-dolr/tapestry/internal/sim/topology"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // Config describes a scenario. All times are virtual, and count from the start of the measurement

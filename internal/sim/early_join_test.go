@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/sim/world"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // On slow links, a hand-over takes long enough for its sender to let the join proceed without it.

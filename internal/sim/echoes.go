@@ -3,8 +3,8 @@ package sim
 import (
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // Echoes is the workload of internal/test/p2ptest/churntest. Each member serves objects of its own,

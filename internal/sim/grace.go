@@ -3,7 +3,7 @@ package sim
 import (
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 const (

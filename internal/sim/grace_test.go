@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // TestGracePeriod checks, for each kind of event, whether and for how long it excuses a finding.

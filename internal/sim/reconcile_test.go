@@ -6,7 +6,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/sim/world"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // reconciling returns a scenario with pointer tracking in which 10 % more nodes join. Callers add

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/sim/stat"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+	"github.com/tapestry-dolr/tapestry/protocol/lease"
 )
 
 // Bounds on stale results for objects that have both crashed and live servers. A holder checks its

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/input"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // Surge multiplies the rate of lookups by Factor for some time.

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
-	"github.com/tapestry-dolr/tapestry/internal/service/formats"
+	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
+	"github.com/tapestry-dolr/tapestry/internal/base/formats"
 )
 
 // formatsFile holds the format versions of the state directory (see package formats).

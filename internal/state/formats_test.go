@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tapestry-dolr/tapestry/internal/service/formats"
+	"github.com/tapestry-dolr/tapestry/internal/base/formats"
 )
 
 // A state directory from a newer release, with a key in an unknown format, is rejected and left

@@ -13,12 +13,12 @@ import (
 
 	"github.com/multiformats/go-multiaddr"
 
-	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
-	"github.com/tapestry-dolr/tapestry/internal/host/records"
-	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/records"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/rostersync"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // The files in the state directory of a private overlay's member.

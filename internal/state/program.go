@@ -16,14 +16,14 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 
-	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
-	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
-	"github.com/tapestry-dolr/tapestry/internal/host/records"
-	"github.com/tapestry-dolr/tapestry/internal/host/transports"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/records"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/transports"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 var logger = logging.Logger("tapestry/net")

@@ -18,7 +18,7 @@ import (
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-datastore/query"
 
-	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
+	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 

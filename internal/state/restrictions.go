@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
+	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
 )
 
 // restrictionsFile holds a LastRun. It maps the name of each restriction to its values, and

@@ -12,11 +12,11 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/crypto"
 
-	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
-	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/service/access"
+	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
+	"github.com/tapestry-dolr/tapestry/internal/feature/access"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/rostersync"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 const (

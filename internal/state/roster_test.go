@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/roster"
-	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/rostersync"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 func tokenOf(signer idspace.ID, seed, invitation string) token.Token {

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tapestry-dolr/tapestry/internal/host/records"
-	"github.com/tapestry-dolr/tapestry/internal/input"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/records"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 

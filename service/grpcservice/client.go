@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/resolver"
 
-	"github.com/tapestry-dolr/tapestry/internal/service/balancing"
+	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/balancing"
 	"github.com/tapestry-dolr/tapestry/service"
 )
 

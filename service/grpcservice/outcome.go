@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/stats"
 	"google.golang.org/grpc/status"
 
-	"github.com/tapestry-dolr/tapestry/internal/service/balancing"
+	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/balancing"
 	"github.com/tapestry-dolr/tapestry/service"
 )
 

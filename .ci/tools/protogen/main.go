@@ -1,7 +1,7 @@
 // Command protogen compiles a .proto file into Go code beside it, without protoc: protocompile
 // parses the schema, and the protoc-gen-go version pinned in go.mod generates the code.
 //
-// It is run by go generate in internal/wire. CI runs it too, and fails if the output changes.
+// It is run by go generate in protocol/wire. CI runs it too, and fails if the output changes.
 package main
 
 import (

@@ -2,20 +2,20 @@ package node
 
 import (
 	"github.com/tapestry-dolr/tapestry/heartbeat"
-	"github.com/tapestry-dolr/tapestry/internal/core/absence"
-	"github.com/tapestry-dolr/tapestry/internal/core/holecheck"
-	"github.com/tapestry-dolr/tapestry/internal/core/membership"
-	"github.com/tapestry-dolr/tapestry/internal/core/messages"
-	"github.com/tapestry-dolr/tapestry/internal/core/multicast"
-	"github.com/tapestry-dolr/tapestry/internal/core/placement"
-	"github.com/tapestry-dolr/tapestry/internal/core/vicinity"
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/heartbeat/membership"
 	"github.com/tapestry-dolr/tapestry/locate"
+	"github.com/tapestry-dolr/tapestry/locate/messages"
+	"github.com/tapestry-dolr/tapestry/locate/vicinity"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/mono"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 	"github.com/tapestry-dolr/tapestry/publish"
+	"github.com/tapestry-dolr/tapestry/publish/placement"
 	"github.com/tapestry-dolr/tapestry/routing"
+	"github.com/tapestry-dolr/tapestry/routing/holecheck"
+	"github.com/tapestry-dolr/tapestry/routing/multicast"
+	"github.com/tapestry-dolr/tapestry/surrogate/absence"
 )
 
 // build creates the state machines and registers the handler for each kind of routed request.

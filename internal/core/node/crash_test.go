@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
 )
 
 // Two of four hosts crash at the same time. A node that has found one of them unresponsive probes

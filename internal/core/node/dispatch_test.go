@@ -19,7 +19,7 @@ func TestDispatchCoversLocalMessages(t *testing.T) {
 		return string(b)
 	}
 	dispatch := read("dispatch.go")
-	files, err := filepath.Glob("../../env/local*.go")
+	files, err := filepath.Glob("../../../protocol/env/local*.go")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // TestJoinManyConcurrently has many nodes join simultaneously through the only member. All must

@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/lease"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // handed describes an application message that a test injects into its destination, as if from the

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // check verifies the table invariants of every live node, and that routes to 500 random keys reach

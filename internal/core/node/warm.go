@@ -1,8 +1,8 @@
 package node
 
 import (
-	"github.com/tapestry-dolr/tapestry/internal/core/membership"
-	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/heartbeat/membership"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
 )
 
 // InitialNeighbor is an initial neighbor and its RTT, for Warm.

@@ -2,9 +2,9 @@ package recovery
 
 import (
 	"github.com/tapestry-dolr/tapestry/internal/core/dial"
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/mono"
 )
 
 // An Action is something that the owner of a Machine must do. Actions must begin in the order in

@@ -3,7 +3,7 @@ package recovery
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
 )
 
 // This file handles a locked overlay, which decides who belongs to it.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 func TestDialedPeersAreBounded(t *testing.T) {

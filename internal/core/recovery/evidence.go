@@ -3,8 +3,8 @@ package recovery
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/absence"
-	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/surrogate/absence"
 )
 
 // This file reports facts to package absence, which decides what they mean for a lookup.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/dial"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/mono"
 )
 
 func idOf(i int) idspace.ID { return idspace.ID{1, byte(i >> 8), byte(i)} }

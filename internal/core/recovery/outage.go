@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/dial"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/mono"
 )
 
 const (

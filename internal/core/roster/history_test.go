@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 func idOf(n int) idspace.ID { return idspace.ID{1, byte(n >> 16), byte(n >> 8), byte(n)} }

@@ -3,7 +3,7 @@ package roster
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // A Refusal is the reason why a host is not admitted. Repeating the request does not help.

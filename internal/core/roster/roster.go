@@ -12,7 +12,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // A Roster is an immutable set of statements. The zero value is empty, and admits every host.

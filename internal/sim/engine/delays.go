@@ -3,7 +3,7 @@ package engine
 import (
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/protocol/mono"
 )
 
 // Overhead is the size in bytes of a packet's headers: IP, UDP and QUIC, or TCP and yamux.

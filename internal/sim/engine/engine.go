@@ -8,8 +8,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/sim/calendar"
+	"github.com/tapestry-dolr/tapestry/protocol/mono"
 )
 
 // Start is the virtual time at which every network begins. It is not zero, because nodes may use
@@ -22,7 +21,7 @@ const action = math.MaxUint8
 // Engine runs events in virtual time. It is not safe for concurrent use.
 type Engine struct {
 	now     mono.Time
-	queue   *calendar.Queue
+	queue   *Queue
 	actions Slab[func()]
 	rng     *rand.Rand
 
@@ -32,7 +31,7 @@ type Engine struct {
 // New returns an engine whose random numbers depend on seed and stream.
 func New(seed, stream uint64) Engine {
 	return Engine{
-		now: Start, queue: calendar.New(), rng: rand.New(rand.NewPCG(seed, stream)),
+		now: Start, queue: NewQueue(), rng: rand.New(rand.NewPCG(seed, stream)),
 		seed: seed, hash: seed ^ 0x9e3779b97f4a7c15,
 	}
 }
@@ -53,16 +52,16 @@ func (e *Engine) Events() uint64 { return e.events }
 func (e *Engine) Hash() uint64 { return e.hash }
 
 // Push queues an event of the network.
-func (e *Engine) Push(event calendar.Event) { e.queue.Push(event) }
+func (e *Engine) Push(event Event) { e.queue.Push(event) }
 
 // After calls do after d of virtual time. It is for the scenario, not for nodes.
 func (e *Engine) After(d time.Duration, do func()) {
-	e.Push(calendar.Event{At: e.now.Add(d), Kind: action, Arg: e.actions.Put(do)})
+	e.Push(Event{At: e.now.Add(d), Kind: action, Arg: e.actions.Put(do)})
 }
 
 // Step processes the next event, and passes it to dispatch if it is one of the network. If no event
 // is due by end, Step advances the clock to end and returns false.
-func (e *Engine) Step(end mono.Time, dispatch func(calendar.Event)) bool {
+func (e *Engine) Step(end mono.Time, dispatch func(Event)) bool {
 	at, ok := e.queue.Peek()
 	if !ok || end.Before(at) {
 		e.now = end
@@ -79,7 +78,7 @@ func (e *Engine) Step(end mono.Time, dispatch func(calendar.Event)) bool {
 }
 
 // Defer requeues an event if its node is not ready yet, and reports whether it did.
-func (e *Engine) Defer(event calendar.Event, ready mono.Time) bool {
+func (e *Engine) Defer(event Event, ready mono.Time) bool {
 	if !e.now.Before(ready) {
 		return false
 	}

@@ -3,7 +3,7 @@ package history
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // Log is the history of objects. Its methods must be called in the order of the events. The zero

@@ -3,9 +3,9 @@ package hostile
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/batch"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/batch"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // Band is the set of colluding malicious nodes in an overlay.

@@ -1,8 +1,8 @@
 package hostile
 
 import (
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // Hear intercepts a message received by the malicious node self. It returns the message to pass to

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/input"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // Session is an interval during which a node is up. Times are relative to the start of the trace.

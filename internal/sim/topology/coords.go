@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/input"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // Coords is a network of points in a plane. The one-way delay between two hosts is their distance,

@@ -2,7 +2,7 @@ package world
 
 import (
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // Addressing models addresses, seeds and NATs, for scenarios in which they matter.

@@ -1,7 +1,7 @@
 package world
 
 import (
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // SendRaw sends m from one host to another, bypassing the sender's node.

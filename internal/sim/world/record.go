@@ -7,10 +7,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
-	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/lease"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // newRecord makes the host's current record for a key, and returns its lease.
@@ -51,7 +51,7 @@ func (h *Host) RenewRecord() {
 
 // same interns a decoded node record: it returns the world's shared copy if that equals r. Without
 // interning, the hosts' copies of each other's records would take most of the memory. Similarly,
-// internal/host/p2p caches verified records and does not verify them again.
+// internal/p2p caches verified records and does not verify them again.
 func (w *World) same(r *wire.SignedRecord) *wire.SignedRecord {
 	if own := w.records[string(r.PublicKey)]; own != nil && bytes.Equal(own.Payload, r.Payload) {
 		return own

@@ -6,10 +6,10 @@ import (
 	"sort"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/membership"
+	"github.com/tapestry-dolr/tapestry/heartbeat/membership"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // Settled describes an overlay that starts with full tables.

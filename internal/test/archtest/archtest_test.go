@@ -117,14 +117,14 @@ func expandPadding(data string) string {
 func TestPackageOf(t *testing.T) {
 	t.Parallel()
 	for folder, want := range map[string]int{
-		"internal/mono": 0, "internal/wire": 1, "leafset": 2, "surrogate": 3, "routing": 4, "internal/core/messages": 5,
-		"internal/core/node": 6, "internal/host/p2p": 7, ".": 8, "delegated": 9, "cmd/tapestry": 10, "cmd/tapestry/control": 10, "examples/nearest-replica": 10,
+		"protocol/mono": 0, "protocol/wire": 1, "leafset": 2, "surrogate": 3, "routing": 4, "locate/messages": 5,
+		"internal/core/node": 6, "internal/p2p": 7, ".": 8, "delegated": 9, "cmd/tapestry": 10, "apps/control": 10, "examples/nearest-replica": 10,
 	} {
 		if pkg, ok := archtest.PackageOf(folder); !ok || pkg.Layer != want || pkg.Kind != archtest.Layered {
 			t.Errorf("%s: %+v, %v; want layer %d", folder, pkg, ok, want)
 		}
 	}
-	for _, folder := range []string{"internal/test/envtest", "internal/host/p2p/hosttest"} {
+	for _, folder := range []string{"internal/test/envtest", "internal/p2p/hosttest"} {
 		if pkg, _ := archtest.PackageOf(folder); pkg.Kind != archtest.TestOnly {
 			t.Errorf("%s: %+v; want a test support package", folder, pkg)
 		}

@@ -17,12 +17,12 @@ var hosts = callList{
 var (
 	// outsideHostRule has the packages that implement that interface, or make hosts of their own.
 	outsideHostRule = []string{
-		"bench", "cmd", "examples", "internal/test", "tapestrytest",
-		"internal/host/addrs", "internal/host/bulk", "internal/host/hostconfig", "internal/host/limits",
-		"internal/host/nat/dialback", "internal/host/nodehost", "internal/host/transports",
+		"apps", "bench", "cmd", "examples", "internal/test", "tapestrytest",
+		"internal/p2p/addrs", "internal/p2p/bulk", "internal/p2p/hostconfig", "internal/p2p/limits",
+		"internal/p2p/dialback", "internal/p2p/nodehost", "internal/p2p/transports",
 	}
 	// nodeInternals has the packages that must not even hold a libp2p host.
-	nodeInternals = []string{"internal/host", "internal/overlay", "internal/service"}
+	nodeInternals = []string{"internal/p2p", "internal/overlay", "internal/feature"}
 	// intrusions has the methods that can harm a program's own connections, addresses or dials.
 	intrusions = []string{"ClosePeer", "ClearAddrs", "UpdateAddrs", "RemovePeer", "TransportForDialing", "ConnManager"}
 )

@@ -30,9 +30,6 @@ func imports(t *Tree) (found []Finding) {
 	return found
 }
 
-// releasedCommandPackages lists the packages under cmd/tapestry that a release has made importable.
-var releasedCommandPackages = []string{"config", "content", "control", "daemon", "demo", "doctor", "forward", "kubo", "live", "pullers"}
-
 // commandPackages checks that cmd/tapestry gains no importable package, whose exported names would
 // have to stay compatible.
 func commandPackages(t *Tree) (found []Finding) {
@@ -40,7 +37,7 @@ func commandPackages(t *Tree) (found []Finding) {
 		name, ok := strings.CutPrefix(d.Path, "cmd/tapestry/")
 		f := d.Files[0]
 		importable := f.Name.Name != "main" && !slices.Contains(strings.Split(name, "/"), "internal")
-		if ok && importable && !slices.Contains(releasedCommandPackages, name) {
+		if ok && importable {
 			found = append(found, t.find(f, f.Name, "%s is importable: move it to cmd/tapestry/internal", d.Path))
 		}
 	}

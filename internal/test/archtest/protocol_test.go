@@ -20,15 +20,15 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/tapestry-dolr/tapestry/heartbeat"
-	"github.com/tapestry-dolr/tapestry/internal/core/batch"
-	"github.com/tapestry-dolr/tapestry/internal/core/holecheck"
-	"github.com/tapestry-dolr/tapestry/internal/core/lease"
-	"github.com/tapestry-dolr/tapestry/internal/core/links"
-	"github.com/tapestry-dolr/tapestry/internal/core/membership"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/heartbeat/membership"
 	"github.com/tapestry-dolr/tapestry/internal/test/envtest"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/neighbormap/links"
+	"github.com/tapestry-dolr/tapestry/protocol/batch"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/lease"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 	"github.com/tapestry-dolr/tapestry/routing"
+	"github.com/tapestry-dolr/tapestry/routing/holecheck"
 )
 
 // protocol returns the specification, and the rows of its tables. The rows are grouped by the

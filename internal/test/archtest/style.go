@@ -124,7 +124,7 @@ func (t *Tree) sleeps(imported, name string) bool {
 	if imported == "time" {
 		return name == "Sleep" || name == "After"
 	}
-	return imported == t.Module+"/internal/job" && name == "Sleep"
+	return imported == t.Module+"/internal/base/job" && name == "Sleep"
 }
 
 func inside(places []ast.Node, n ast.Node) bool {
@@ -144,11 +144,11 @@ func skips(call *ast.CallExpr) bool {
 	return true
 }
 
-// fuzzed checks that every type with a check method in internal/wire has a fuzz test named after
+// fuzzed checks that every type with a check method in protocol/wire has a fuzz test named after
 // it. These types are the link messages and the envelope bodies.
 func fuzzed(t *Tree) (found []Finding) {
 	for _, d := range t.Folders {
-		if d.Path != "internal/wire" {
+		if d.Path != "protocol/wire" {
 			continue
 		}
 		have := map[string]bool{}

@@ -11,8 +11,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/routing"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/surrogate/absence"
 )
 
 // checkMisses makes each call that can report an absence. All must promptly do so or, if why is not

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"io"
 
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 )
 
 // errNotAllowed reports that Blob.Allow has rejected the local copy.

@@ -10,8 +10,8 @@ import (
 	"github.com/multiformats/go-multihash"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 )
 
 // withdrawTimeout bounds the withdrawal of blobs, which delays their eviction.

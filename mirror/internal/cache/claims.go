@@ -12,8 +12,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/lru"
 )
 
 // When many machines want a new blob at the same time, one of them downloads it from the origin.
@@ -37,19 +37,19 @@ const (
 // Claims handles claims at the root of a blob's GUID.
 type Claims struct {
 	mu      sync.Mutex
-	holders *recent.Map[tapestry.GUID, peer.AddrInfo]
+	holders *lru.TTLMap[tapestry.GUID, peer.AddrInfo]
 	quotas  quotas
 
 	queues queues
 }
 
 // quotas counts the requests of each machine, in periods of claimTTL.
-type quotas struct{ used *recent.Map[peer.ID, *int] }
+type quotas struct{ used *lru.TTLMap[peer.ID, *int] }
 
 // take counts a request, and reports whether it is within the limit.
 func (q *quotas) take(p peer.ID, limit int) bool {
 	if q.used == nil {
-		q.used = recent.NewMap[peer.ID, *int](maxClaimants, claimTTL)
+		q.used = lru.NewTTLMap[peer.ID, *int](maxClaimants, claimTTL)
 	}
 	used, ok := q.used.Get(p)
 	if !ok {
@@ -104,7 +104,7 @@ func (c *Claims) take(g tapestry.GUID, q claimRequest) peer.AddrInfo {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.holders == nil {
-		c.holders = recent.NewMap[tapestry.GUID, peer.AddrInfo](maxClaims, claimTTL)
+		c.holders = lru.NewTTLMap[tapestry.GUID, peer.AddrInfo](maxClaims, claimTTL)
 	}
 	holder, held := c.holders.Get(g)
 	mine := holder.ID == q.By.ID

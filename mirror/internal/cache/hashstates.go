@@ -4,7 +4,7 @@ import (
 	"context"
 	"io/fs"
 
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 )
 
 // statesOf returns the hash states of a blob that is stored or being downloaded. If none are

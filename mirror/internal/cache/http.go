@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 )
 
 // Serve responds to a GET or HEAD request for a blob. The caller has set Content-Type and Etag.

@@ -8,7 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 )
 
 // An inventory knows the local copies of blobs: those in the cache's own store, and those in shared

@@ -6,7 +6,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/lru"
+	"github.com/tapestry-dolr/tapestry/internal/base/lru"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 

@@ -19,9 +19,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/internal/lru"
-	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/lru"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -45,8 +44,8 @@ type peerClient struct {
 
 	locations lru.Cache[peer.ID, location]
 	// See briefly and retest for these.
-	stalled   *recent.Map[peer.ID, peerCall]
-	recovered *recent.Map[peer.ID, struct{}]
+	stalled   *lru.TTLMap[peer.ID, peerCall]
+	recovered *lru.TTLMap[peer.ID, struct{}]
 	retesting sync.Map
 }
 
@@ -54,8 +53,8 @@ func newPeerClient(cfg Config, group *job.Group) *peerClient {
 	return &peerClient{
 		node: cfg.Node, host: cfg.Host, app: cfg.App, zone: cfg.Zone, limits: cfg.Limits, group: group,
 		fromZone: orNoCounter(cfg.Meter.Zone), fromElsewhere: orNoCounter(cfg.Meter.Elsewhere),
-		locations: newCache[peer.ID, location](maxLocations), stalled: recent.NewMap[peer.ID, peerCall](maxLocations, stallPenalty),
-		recovered: recent.NewMap[peer.ID, struct{}](maxLocations, stallPenalty),
+		locations: newCache[peer.ID, location](maxLocations), stalled: lru.NewTTLMap[peer.ID, peerCall](maxLocations, stallPenalty),
+		recovered: lru.NewTTLMap[peer.ID, struct{}](maxLocations, stallPenalty),
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 )
 
 // bypassTimeout is how long an origin may take to respond to a request that bypasses the cache by

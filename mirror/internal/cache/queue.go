@@ -10,8 +10,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/lru"
 )
 
 // If n machines looked for the end of a chain at once, all but one would find it taken each time,
@@ -41,9 +41,9 @@ type place struct {
 // queues holds the queues at a root. Each zone has its own, so that most links stay within a zone.
 type queues struct {
 	mu     sync.Mutex
-	last   *recent.Map[queueKey, *peer.AddrInfo]
-	length *recent.Map[tapestry.GUID, int]
-	places *recent.Map[placeKey, place]
+	last   *lru.TTLMap[queueKey, *peer.AddrInfo]
+	length *lru.TTLMap[tapestry.GUID, int]
+	places *lru.TTLMap[placeKey, place]
 	quotas quotas
 }
 
@@ -62,9 +62,9 @@ func (q *queues) join(key queueKey, p peer.AddrInfo) place {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.last == nil {
-		q.last = recent.NewMap[queueKey, *peer.AddrInfo](maxQueues, queueTTL)
-		q.length = recent.NewMap[tapestry.GUID, int](maxQueues, queueTTL)
-		q.places = recent.NewMap[placeKey, place](maxPlaces, queueTTL)
+		q.last = lru.NewTTLMap[queueKey, *peer.AddrInfo](maxQueues, queueTTL)
+		q.length = lru.NewTTLMap[tapestry.GUID, int](maxQueues, queueTTL)
+		q.places = lru.NewTTLMap[placeKey, place](maxPlaces, queueTTL)
 	}
 	if at, ok := q.places.Get(placeKey{key.guid, p.ID}); ok || !q.quotas.take(p.ID, queueQuota) {
 		return at

@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"os"
 
-	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 )
 
 // A rangeReader reads a client's range of a blob that is being downloaded, from segments or from

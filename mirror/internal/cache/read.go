@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 )
 
 // Stat returns the size of a complete copy in the cache or in a shared directory.

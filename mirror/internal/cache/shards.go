@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/internal/lru"
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/lru"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 )
 
 // With LRU eviction, reading a model that is larger than the cache evicts everything else, and then

@@ -9,8 +9,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 )
 
 // turnInterval is how often a waiting request tries to begin a transient download.

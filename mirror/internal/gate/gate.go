@@ -35,13 +35,12 @@ import (
 	logging "github.com/ipfs/go-log/v2"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/internal/lru"
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/lru"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
-	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/urlcache"
 )
@@ -90,18 +89,18 @@ type Gate struct {
 	silence   origin.Silence
 
 	principals lru.Cache[principalKey, provenance.Principal]
-	public     *recent.Map[publicKey, time.Time] // when an anonymous request succeeded
-	private    *recent.Map[subject, time.Time]   // when an anonymous repetition was refused
-	reopened   *recent.Map[subject, time.Time]   // the latest admission, even if a refusal has followed
-	paused     *recent.Map[pauseKey, struct{}]   // a classification had no result
-	confirmed  *recent.Map[contentKey, bool]     // whether the scope was public at the time
-	noHead     *recent.Map[string, struct{}]
-	stale      *recent.Map[seriesKey, struct{}] // a query has just got a stored response
-	announced  *recent.Map[blobs.Digest, struct{}]
+	public     *lru.TTLMap[publicKey, time.Time] // when an anonymous request succeeded
+	private    *lru.TTLMap[subject, time.Time]   // when an anonymous repetition was refused
+	reopened   *lru.TTLMap[subject, time.Time]   // the latest admission, even if a refusal has followed
+	paused     *lru.TTLMap[pauseKey, struct{}]   // a classification had no result
+	confirmed  *lru.TTLMap[contentKey, bool]     // whether the scope was public at the time
+	noHead     *lru.TTLMap[string, struct{}]
+	stale      *lru.TTLMap[seriesKey, struct{}] // a query has just got a stored response
+	announced  *lru.TTLMap[blobs.Digest, struct{}]
 	locations  lru.Cache[blobs.Digest, blobs.Digest] // announced blobs by locationDigest
-	extended   *recent.Map[contentKey, Consent]      // the consent that a part inherits
-	named      *recent.Map[contentKey, time.Time]    // the time of such a consent, also after its use
-	ranges     *recent.Map[contentKey, Consent]      // the consent for a recent range request
+	extended   *lru.TTLMap[contentKey, Consent]      // the consent that a part inherits
+	named      *lru.TTLMap[contentKey, time.Time]    // the time of such a consent, also after its use
+	ranges     *lru.TTLMap[contentKey, Consent]      // the consent for a recent range request
 	unsaved    lru.Cache[subject, time.Time]         // refusals that could not be stored
 	saveFailed chan struct{}                         // wakes retryRefusals
 
@@ -132,20 +131,20 @@ const (
 func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err error) {
 	g := &Gate{
 		cfg: cfg, group: job.NewGroup(), opened: make(chan struct{}), secret: rand.Text(), staleLog: origin.NewLimitedLog(),
-		principals:  recent.NewLRU[principalKey, provenance.Principal](maxEntries),
-		public:      recent.NewMap[publicKey, time.Time](maxEntries, min(hintTTL, cfg.TTL/2)),
-		private:     recent.NewMap[subject, time.Time](maxEntries, hintTTL),
-		reopened:    recent.NewMap[subject, time.Time](maxEntries, hintTTL),
-		paused:      recent.NewMap[pauseKey, struct{}](maxEntries, classifyPause),
-		confirmed:   recent.NewMap[contentKey, bool](maxEntries, classifyPause),
-		noHead:      recent.NewMap[string, struct{}](maxEntries, hintTTL),
-		stale:       recent.NewMap[seriesKey, struct{}](maxEntries, origin.MinWait),
+		principals:  lru.MustNew[principalKey, provenance.Principal](maxEntries),
+		public:      lru.NewTTLMap[publicKey, time.Time](maxEntries, min(hintTTL, cfg.TTL/2)),
+		private:     lru.NewTTLMap[subject, time.Time](maxEntries, hintTTL),
+		reopened:    lru.NewTTLMap[subject, time.Time](maxEntries, hintTTL),
+		paused:      lru.NewTTLMap[pauseKey, struct{}](maxEntries, classifyPause),
+		confirmed:   lru.NewTTLMap[contentKey, bool](maxEntries, classifyPause),
+		noHead:      lru.NewTTLMap[string, struct{}](maxEntries, hintTTL),
+		stale:       lru.NewTTLMap[seriesKey, struct{}](maxEntries, origin.MinWait),
 		silence:     origin.NewSilence(),
-		announced:   recent.NewMap[blobs.Digest, struct{}](maxDigests, time.Hour),
-		extended:    recent.NewMap[contentKey, Consent](maxDigests, partTTL),
-		named:       recent.NewMap[contentKey, time.Time](maxEntries, partTTL),
-		ranges:      recent.NewMap[contentKey, Consent](maxEntries, rangeTTL),
-		unsaved:     recent.NewLRU[subject, time.Time](maxEntries),
+		announced:   lru.NewTTLMap[blobs.Digest, struct{}](maxDigests, time.Hour),
+		extended:    lru.NewTTLMap[contentKey, Consent](maxDigests, partTTL),
+		named:       lru.NewTTLMap[contentKey, time.Time](maxEntries, partTTL),
+		ranges:      lru.NewTTLMap[contentKey, Consent](maxEntries, rangeTTL),
+		unsaved:     lru.MustNew[subject, time.Time](maxEntries),
 		saveFailed:  make(chan struct{}, 1),
 		deriving:    make(chan struct{}, 1),
 		queries:     map[queryKey]*call[Result]{},

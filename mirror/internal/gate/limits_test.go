@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/lru"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
-	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
 
@@ -27,9 +27,9 @@ func TestConfirmationLimitsParts(t *testing.T) {
 func TestBacklogOfClassificationsIsBounded(t *testing.T) {
 	g := &Gate{
 		group: job.NewGroup(), classifying: map[string]chan struct{}{},
-		private:  recent.NewMap[subject, time.Time](1, hintTTL),
-		reopened: recent.NewMap[subject, time.Time](1, hintTTL),
-		paused:   recent.NewMap[pauseKey, struct{}](1, hintTTL),
+		private:  lru.NewTTLMap[subject, time.Time](1, hintTTL),
+		reopened: lru.NewTTLMap[subject, time.Time](1, hintTTL),
+		paused:   lru.NewTTLMap[pauseKey, struct{}](1, hintTTL),
 	}
 	defer g.group.Stop()
 	for _, c := range []struct{ size, want int }{{0, 256}, {1, 256}, {maxBody, 4}} {
@@ -73,7 +73,7 @@ func TestOpenOverlayGetsNoResponses(t *testing.T) {
 }
 
 func TestCanceledRequestDoesNotWaitForHashing(t *testing.T) {
-	g := &Gate{principals: recent.NewLRU[principalKey, provenance.Principal](2), deriving: make(chan struct{}, 1)}
+	g := &Gate{principals: lru.MustNew[principalKey, provenance.Principal](2), deriving: make(chan struct{}, 1)}
 	known := Access{Client: origin.Password("a", "known")}
 	if err := g.identify(t.Context(), known); err != nil {
 		t.Fatal(err)

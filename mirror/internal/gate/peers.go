@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/urlcache"

@@ -9,23 +9,23 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/internal/base/lru"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/gate"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
-	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
 
 // headCache holds the result of a client's HEAD request for the GET that follows it. Without it,
 // the hub would get more requests than from the client alone.
-type headCache = recent.Map[headKey, gate.Result]
+type headCache = lru.TTLMap[headKey, gate.Result]
 
 type headKey struct {
 	target string
 	client origin.Credential
 }
 
-func newHeadCache() *headCache { return recent.NewMap[headKey, gate.Result](10_000, 10*time.Second) }
+func newHeadCache() *headCache { return lru.NewTTLMap[headKey, gate.Result](10_000, 10*time.Second) }
 
 // serveFile serves a file of a repository.
 func (q *request) serveFile() error {

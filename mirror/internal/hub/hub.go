@@ -16,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/httpbody"
+	"github.com/tapestry-dolr/tapestry/internal/base/httpbody"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/gate"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"

@@ -11,9 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/internal/lru"
-	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/lru"
 )
 
 // Config configures a Client.
@@ -41,8 +40,8 @@ type Client struct {
 	publicTransport  *http.Transport
 	transports       lru.Cache[string, hostTransport]
 	tokens           lru.Cache[tokenKey, *tokenStore]
-	challenges       *recent.Map[Repository, string] // the latest WWW-Authenticate value, if any
-	localTLS         *recent.Map[string, struct{}]   // loopback registries that turned out to use TLS
+	challenges       *lru.TTLMap[Repository, string] // the latest WWW-Authenticate value, if any
+	localTLS         *lru.TTLMap[string, struct{}]   // loopback registries that turned out to use TLS
 	loopback         lru.Cache[string, struct{}]     // names that were last dialed on the loopback interface
 	serial           atomic.Uint64                   // of the latest Freshness
 	health           health
@@ -67,12 +66,12 @@ func New(cfg Config) (*Client, error) {
 	c := &Client{
 		cfg: cfg, registries: map[string]registry{}, defaultTransport: newTransport(nil), warnings: NewLimitedLog(),
 		publicTransport: newPublicTransport(),
-		transports:      recent.NewLRU[string, hostTransport](maxHosts),
-		tokens:          recent.NewLRU[tokenKey, *tokenStore](maxTokens),
-		challenges:      recent.NewMap[Repository, string](maxTokens, challengeTTL),
-		localTLS:        recent.NewMap[string, struct{}](maxHosts, challengeTTL),
-		loopback:        recent.NewLRU[string, struct{}](maxHosts),
-		health:          health{group: job.NewGroup(), hosts: recent.NewLRU[string, *hostHealth](maxHosts)},
+		transports:      lru.MustNew[string, hostTransport](maxHosts),
+		tokens:          lru.MustNew[tokenKey, *tokenStore](maxTokens),
+		challenges:      lru.NewTTLMap[Repository, string](maxTokens, challengeTTL),
+		localTLS:        lru.NewTTLMap[string, struct{}](maxHosts, challengeTTL),
+		loopback:        lru.MustNew[string, struct{}](maxHosts),
+		health:          health{group: job.NewGroup(), hosts: lru.MustNew[string, *hostHealth](maxHosts)},
 	}
 	for name, r := range cfg.Registries {
 		host, err := ParseHost(name)

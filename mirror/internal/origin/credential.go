@@ -15,7 +15,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 	"oras.land/oras-go/v2/registry/remote/credentials"
 
-	"github.com/tapestry-dolr/tapestry/internal/textfile"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // Credential is what a client presents to an origin. The zero value is anonymous.
@@ -93,7 +93,7 @@ func (c *Client) ownCredential(host string) (Credential, error) {
 	if c.cfg.CredentialsFile == "" {
 		return Credential{}, nil
 	}
-	text, err := textfile.Read(c.cfg.CredentialsFile)
+	text, err := input.ReadFile(c.cfg.CredentialsFile)
 	if err != nil {
 		return Credential{}, err
 	}

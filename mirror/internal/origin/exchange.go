@@ -20,7 +20,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
-	"github.com/tapestry-dolr/tapestry/internal/socket"
+	"github.com/tapestry-dolr/tapestry/internal/base/socket"
 )
 
 const (

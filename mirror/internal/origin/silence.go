@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
+	"github.com/tapestry-dolr/tapestry/internal/base/lru"
 )
 
 // A stored response stands in for an origin that hangs, but only shortly before the client would
@@ -30,11 +30,11 @@ var (
 
 // Silence records since when each host has responded to no request. It is safe for concurrent use.
 type Silence struct {
-	since *recent.Map[string, time.Time]
+	since *lru.TTLMap[string, time.Time]
 }
 
 // NewSilence returns a Silence whose entries expire after a minute.
-func NewSilence() Silence { return Silence{recent.NewMap[string, time.Time](maxHosts, time.Minute)} }
+func NewSilence() Silence { return Silence{lru.NewTTLMap[string, time.Time](maxHosts, time.Minute)} }
 
 // Wait returns how much longer a request that has arrived at the given time waits for host, if a
 // stored response can stand in.

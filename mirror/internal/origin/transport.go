@@ -18,7 +18,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/textfile"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 const (
@@ -118,7 +118,7 @@ func (c *Client) loadTLS(host string) (config *tls.Config, checksum [sha256.Size
 	config = &tls.Config{InsecureSkipVerify: r.InsecureSkipVerify}
 	hash := sha256.New()
 	for _, path := range cas {
-		pem, err := textfile.ReadPEM(path)
+		pem, err := input.ReadPEM(path)
 		if err != nil {
 			return nil, checksum, err
 		}
@@ -146,8 +146,8 @@ func (c *Client) loadTLS(host string) (config *tls.Config, checksum [sha256.Size
 type keyPair struct{ cert, key string }
 
 func (p keyPair) load() (tls.Certificate, error) {
-	cert, certErr := textfile.ReadPEM(p.cert)
-	key, keyErr := textfile.ReadPEM(p.key)
+	cert, certErr := input.ReadPEM(p.cert)
+	key, keyErr := input.ReadPEM(p.key)
 	if err := cmp.Or(certErr, keyErr); err != nil {
 		return tls.Certificate{}, err
 	}

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 )
 
 const (

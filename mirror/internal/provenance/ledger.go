@@ -15,8 +15,8 @@ import (
 
 	logging "github.com/ipfs/go-log/v2"
 
-	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 )
 
 var logger = logging.Logger("tapestry/mirror")

@@ -15,7 +15,7 @@ import (
 	"github.com/distribution/reference"
 	logging "github.com/ipfs/go-log/v2"
 
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/gate"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 )

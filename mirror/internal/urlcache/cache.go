@@ -15,12 +15,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/lru"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
-	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
 
@@ -58,17 +58,17 @@ type Cache struct {
 
 	// These are by the name of a resource.
 	turns       sync.Map                                  // a channel that is closed when the turn ends
-	headers     *recent.Map[blobs.Digest, representation] // the latest response, if its body is not stored
-	unshared    *recent.Map[blobs.Digest, struct{}]       // the latest response was of no use to others
-	changedLate *recent.Map[blobs.Digest, time.Duration]  // how long an abandoned check took to show another version
+	headers     *lru.TTLMap[blobs.Digest, representation] // the latest response, if its body is not stored
+	unshared    *lru.TTLMap[blobs.Digest, struct{}]       // the latest response was of no use to others
+	changedLate *lru.TTLMap[blobs.Digest, time.Duration]  // how long an abandoned check took to show another version
 
-	challenged *recent.Map[challenge, answer]      // how the origin refuses a request without the password
-	owners     *recent.Map[responses.Name, string] // the origin that has accepted a password, in case Records cannot be written
+	challenged *lru.TTLMap[challenge, answer]      // how the origin refuses a request without the password
+	owners     *lru.TTLMap[responses.Name, string] // the origin that has accepted a password, in case Records cannot be written
 
 	silence                 origin.Silence
-	refusesHead, slowAtHead *recent.Map[server, struct{}] // the latter also if it is down
-	down                    *recent.Map[string, struct{}] // hosts whose latest check has failed
-	advised                 *recent.Map[string, struct{}] // hosts that the log has named
+	refusesHead, slowAtHead *lru.TTLMap[server, struct{}] // the latter also if it is down
+	down                    *lru.TTLMap[string, struct{}] // hosts whose latest check has failed
+	advised                 *lru.TTLMap[string, struct{}] // hosts that the log has named
 }
 
 const maxEntries = 10_000 // of each map
@@ -77,16 +77,16 @@ const maxEntries = 10_000 // of each map
 func New(group *job.Group, cfg Config) *Cache {
 	return &Cache{
 		Config: cfg, group: group, log: origin.NewLimitedLog(),
-		headers:     recent.NewMap[blobs.Digest, representation](maxEntries, time.Hour),
-		unshared:    recent.NewMap[blobs.Digest, struct{}](maxEntries, time.Minute),
-		challenged:  recent.NewMap[challenge, answer](maxEntries, 24*time.Hour),
-		owners:      recent.NewMap[responses.Name, string](maxEntries, 24*time.Hour),
+		headers:     lru.NewTTLMap[blobs.Digest, representation](maxEntries, time.Hour),
+		unshared:    lru.NewTTLMap[blobs.Digest, struct{}](maxEntries, time.Minute),
+		challenged:  lru.NewTTLMap[challenge, answer](maxEntries, 24*time.Hour),
+		owners:      lru.NewTTLMap[responses.Name, string](maxEntries, 24*time.Hour),
 		silence:     origin.NewSilence(),
-		down:        recent.NewMap[string, struct{}](maxEntries, time.Minute),
-		refusesHead: recent.NewMap[server, struct{}](maxEntries, time.Hour),
-		slowAtHead:  recent.NewMap[server, struct{}](maxEntries, time.Minute),
-		changedLate: recent.NewMap[blobs.Digest, time.Duration](maxEntries, 24*time.Hour),
-		advised:     recent.NewMap[string, struct{}](maxEntries, 24*time.Hour),
+		down:        lru.NewTTLMap[string, struct{}](maxEntries, time.Minute),
+		refusesHead: lru.NewTTLMap[server, struct{}](maxEntries, time.Hour),
+		slowAtHead:  lru.NewTTLMap[server, struct{}](maxEntries, time.Minute),
+		changedLate: lru.NewTTLMap[blobs.Digest, time.Duration](maxEntries, 24*time.Hour),
+		advised:     lru.NewTTLMap[string, struct{}](maxEntries, 24*time.Hour),
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/httpcache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"

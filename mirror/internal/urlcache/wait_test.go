@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
 )
 
 // Nothing reads the reply then, so its connection would stay open.

@@ -1,23 +1,10 @@
 package cmdline
 
 import (
-	"errors"
-	"fmt"
-	"io"
 	"testing"
 
 	"github.com/spf13/pflag"
 )
-
-func TestUsage(t *testing.T) {
-	err := fmt.Errorf("wrapped: %w", Usage(io.EOF))
-	if !IsUsage(err) || !errors.Is(err, io.EOF) || err.Error() != "wrapped: EOF" {
-		t.Errorf("got %q with IsUsage = %v, want a usage error that wraps io.EOF", err, IsUsage(err))
-	}
-	if IsUsage(io.EOF) || IsUsage(nil) {
-		t.Error("IsUsage accepts an unmarked error")
-	}
-}
 
 func TestLenientFlags(t *testing.T) {
 	for _, c := range []struct{ flag, text, want string }{ // want is "" if the text is invalid

@@ -1,3 +1,3 @@
 // Package cmdline holds the command-line conventions that all subcommands of tapestry share: how
-// flag values are parsed, and how an error is marked as a usage error.
+// flag values are parsed, and how a wrong command line is explained.
 package cmdline

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/apps/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/sim"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
@@ -81,7 +81,7 @@ func runChurn(ui *termui.UI, cmd *cobra.Command, s *churnOptions) error {
 		err = s.createOutDir()
 	}
 	if err != nil {
-		return cmdline.Usage(err)
+		return config.Usage(err)
 	}
 	reports, err := runParallel(cmd.Context(), ui, all, s.parallel)
 	// Print the completed runs even if another one failed, because runs are expensive.

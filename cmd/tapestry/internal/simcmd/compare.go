@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/apps/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/sim"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model/tournament"
@@ -50,7 +50,7 @@ func runCompare(ui *termui.UI, cmd *cobra.Command, s *simulation, protocols []st
 		err = s.createOutDir()
 	}
 	if err != nil {
-		return cmdline.Usage(err)
+		return config.Usage(err)
 	}
 	reports, err := runParallel(cmd.Context(), ui, all, 1)
 	return errors.Join(err, showReports(ui, s.out, reports, compareTable))

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/apps/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
@@ -33,14 +33,14 @@ func newDraw(ui *termui.UI) *cobra.Command {
 
 func runDraw(ui *termui.UI, dir string, files []string) error {
 	if dir == "" {
-		return cmdline.Usage(errors.New("--out is required"))
+		return config.Usage(errors.New("--out is required"))
 	}
 	var all []report.Report
 	for _, name := range files {
 		label, name := splitLabel(name)
 		some, err := report.ReadFile(name)
 		if err != nil {
-			return cmdline.Usage(fmt.Errorf("%s: %w", name, err))
+			return config.Usage(fmt.Errorf("%s: %w", name, err))
 		}
 		for i := range some {
 			some[i].Label = cmp.Or(label, some[i].Label)

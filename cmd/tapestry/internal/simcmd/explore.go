@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/apps/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/sim/explore"
 )
@@ -32,10 +32,10 @@ until --runs is reached if that is given too. The last one is completed, and shr
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.Runs < 1 {
-				return cmdline.Usage(fmt.Errorf("--runs %d: want at least 1", o.Runs))
+				return config.Usage(fmt.Errorf("--runs %d: want at least 1", o.Runs))
 			}
 			if cmd.Flags().Changed("budget") && o.Budget <= 0 {
-				return cmdline.Usage(fmt.Errorf("--budget %v: want a positive duration, such as 5m", o.Budget))
+				return config.Usage(fmt.Errorf("--budget %v: want a positive duration, such as 5m", o.Budget))
 			}
 			if o.Budget > 0 && !cmd.Flags().Changed("runs") {
 				o.Runs = math.MaxInt

@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/apps/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/sim/papers"
 	"github.com/tapestry-dolr/tapestry/internal/sim/plot"
@@ -39,7 +39,7 @@ not hold is no error.`,
 
 func runPapers(ctx context.Context, ui *termui.UI, s *simulation, experiments []papers.Experiment) error {
 	if err := s.createOutDir(); err != nil {
-		return cmdline.Usage(err)
+		return config.Usage(err)
 	}
 	var all []*simulation
 	for _, e := range experiments {

@@ -9,7 +9,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/tapestry-dolr/tapestry/internal/sim"
-	"github.com/tapestry-dolr/tapestry/internal/sim/model/rivals"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model/tournament"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
@@ -27,11 +26,11 @@ func runScenario(cfg sim.Config) (report.Report, error) {
 
 // checkProtocol returns an error, which mentions flag, if the protocol is unknown.
 func checkProtocol(flag, name string) error {
-	if _, ok := rivals.Named(name); ok || name == tapestryProtocol {
+	if _, ok := tournament.RivalNamed(name); ok || name == tapestryProtocol {
 		return nil
 	}
 	names := []string{tapestryProtocol}
-	for _, p := range rivals.All() {
+	for _, p := range tournament.Rivals() {
 		names = append(names, p.Name)
 	}
 	last := len(names) - 1

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/apps/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/sim"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model/tournament"
@@ -41,7 +41,7 @@ var nonScenarioFlags = map[string]bool{"scenario": true, "out": true, "trace": t
 	"transports": true, "sessions": true, "parallel": true, "cpuprofile": true, "memprofile": true}
 
 // New returns the sim command with its subcommands. They print through ui, and mark errors in their
-// arguments with cmdline.Usage.
+// arguments with config.Usage.
 func New(ui *termui.UI) *cobra.Command {
 	s := &simulation{cfg: sim.Default()}
 	cmd := &cobra.Command{
@@ -133,7 +133,7 @@ func simulate(ui *termui.UI, cmd *cobra.Command, s *simulation) error {
 		err = s.createOutDir()
 	}
 	if err != nil {
-		return cmdline.Usage(err)
+		return config.Usage(err)
 	}
 	if s.progress == "auto" {
 		bar := ui.NewBar()
@@ -164,7 +164,7 @@ func (s *simulation) tuneGC() {
 func markFileError(err error) error {
 	var file *sim.FileError
 	if errors.As(err, &file) {
-		return cmdline.Usage(err)
+		return config.Usage(err)
 	}
 	return err
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tapestry-dolr/tapestry/apps/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model/tournament"
@@ -76,11 +77,11 @@ func TestInvalidSettingsAreUsageErrors(t *testing.T) {
 		var out strings.Builder
 		cmd := New(&termui.UI{Out: &out, Err: &out})
 		cmdline.LenientCommand(cmd)
-		cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return cmdline.Usage(err) })
+		cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return config.Usage(err) })
 		cmd.SilenceErrors, cmd.SilenceUsage = true, true
 		cmd.SetArgs(strings.Fields(c.args))
 		err := cmd.ExecuteContext(t.Context())
-		if !cmdline.IsUsage(err) || !regexp.MustCompile(c.pattern).MatchString(err.Error()) || out.Len() > 0 {
+		if !config.IsUsage(err) || !regexp.MustCompile(c.pattern).MatchString(err.Error()) || out.Len() > 0 {
 			t.Errorf("sim %s: error %v, output %q; want only a usage error that matches %q", c.args, err, &out, c.pattern)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/schollz/progressbar/v3"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/apps/control"
 	"golang.org/x/term"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/apps/control"
 )
 
 func TestBarShowsRateAndRemainingTime(t *testing.T) {

@@ -3,8 +3,8 @@ package chord
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // maxTries is the number of attempts after which a request fails.

@@ -1,8 +1,8 @@
 package chord
 
 import (
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // requestKind is the type of a routed request.

@@ -3,8 +3,8 @@ package chord
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 const idBits = 8 * idspace.Size

@@ -3,8 +3,8 @@ package chord
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // hopLimit is the hop count at which a looping request is dropped.

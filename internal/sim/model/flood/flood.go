@@ -13,9 +13,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/mono"
 )
 
 const (

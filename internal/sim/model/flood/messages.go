@@ -1,8 +1,8 @@
 package flood
 
 import (
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 type (

@@ -3,8 +3,8 @@ package kademlia
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // query is one iterative lookup. It queries the nearest known peers, alpha at a time, until the

@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/sim/engine"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model/stage"
 	"github.com/tapestry-dolr/tapestry/internal/sim/topology"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // Overlay is a stage with methods to ask nodes and to count messages.

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/sim"
-	"github.com/tapestry-dolr/tapestry/internal/sim/model/rivals"
 	"github.com/tapestry-dolr/tapestry/internal/sim/model/tournament"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
@@ -36,7 +35,7 @@ func play(t *testing.T, c sim.Config) report.Report {
 
 func TestModelsSucceedWithoutFaults(t *testing.T) {
 	t.Parallel()
-	for _, p := range rivals.All() {
+	for _, p := range tournament.Rivals() {
 		r := play(t, scenario(p.Name))
 		t.Logf("%s: lookups %d, %.0f ms, stretch %.1f; locates %d, first %.0f ms, once %.1f; %.0f B/s, %.0f links; publish %.0f messages",
 			p.Name, r.Lookups.Total, r.Lookups.LatencyMs.P50, r.Lookups.Stretch.P50, r.Locates.Total,
@@ -59,7 +58,7 @@ func TestModelsSucceedWithoutFaults(t *testing.T) {
 // Runs are deterministic even with every kind of fault enabled.
 func TestSameSeedIsTheSameRun(t *testing.T) {
 	t.Parallel()
-	for _, p := range rivals.All() {
+	for _, p := range tournament.Rivals() {
 		c := scenario(p.Name)
 		c.Nodes = sizetest.Of(30, 50, c.Nodes)
 		c.SessionMedian, c.Loss, c.Jitter, c.Bandwidth, c.Nontransitive = 30*time.Second, 0.02, 0.3, 1e6, 0.01
@@ -139,7 +138,7 @@ func TestChurnTraceControlsLiveness(t *testing.T) {
 	if err := os.WriteFile(path, []byte(b.String()), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	for _, p := range rivals.All() {
+	for _, p := range tournament.Rivals() {
 		c := scenario(p.Name)
 		c.Nodes, c.ChurnTrace, c.ChurnSpeedup, c.Duration, c.Objects, c.LookupEvery = 42, path, 10, 20*time.Second, 4, time.Second
 		r := play(t, c)
@@ -166,7 +165,7 @@ func TestWarmUpIsNotCounted(t *testing.T) {
 	if err := os.WriteFile(path, []byte(b.String()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, p := range rivals.All() {
+	for _, p := range tournament.Rivals() {
 		c := scenario(p.Name)
 		c.Nodes, c.ChurnTrace, c.Objects, c.Warmup = 40, path, 4, 30*time.Second
 		c.LookupEvery *= sizetest.Of[time.Duration](5, 1, 1)

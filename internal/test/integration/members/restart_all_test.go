@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/surrogate/absence"
 )
 
 func reportsAbsent(t *testing.T, n *tapestry.Node, g tapestry.GUID) bool {

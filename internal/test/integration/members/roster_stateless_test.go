@@ -11,9 +11,9 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/core/roster"
-	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
-	"github.com/tapestry-dolr/tapestry/internal/service/access"
-	"github.com/tapestry-dolr/tapestry/internal/service/stack"
+	"github.com/tapestry-dolr/tapestry/internal/feature/access"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/rostersync"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"

@@ -7,9 +7,9 @@ import (
 	"github.com/libp2p/go-libp2p"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
-	"github.com/tapestry-dolr/tapestry/internal/host/limits"
-	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/hostconfig"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/limits"
 )
 
 // RandomLatency returns a latency model that places the hosts at random points in a square. One-way

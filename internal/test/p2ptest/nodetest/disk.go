@@ -12,8 +12,8 @@ import (
 	"github.com/ipfs/go-datastore/query"
 	dssync "github.com/ipfs/go-datastore/sync"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/service/journal"
+	"github.com/tapestry-dolr/tapestry/internal/feature/publisher/journal"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // Disk is an in-memory datastore that supports snapshots and can simulate a full disk.

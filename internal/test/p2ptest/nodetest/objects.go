@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // Object returns the GUID of a numbered object.

@@ -1,0 +1,158 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"path"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
+	"github.com/tapestry-dolr/tapestry/internal/base/localpath"
+	"github.com/tapestry-dolr/tapestry/mirror"
+)
+
+// RegistriesKey is the key of a setting that has no flag and no environment variable.
+const RegistriesKey = "mirror_registries"
+
+// hostAndPort matches a host name or IP address with an optional port.
+var hostAndPort = regexp.MustCompile(`^([\w-][\w.-]*|\[[0-9A-Fa-f:.]+\])(:\d{1,5})?$`)
+
+// validateMirror checks the form of the mirror* settings. The daemon checks the files that they
+// name, because other commands may lack the permission to read them.
+func (c Config) validateMirror() error {
+	var errs []error
+	if c.Mirror != "" {
+		if _, _, err := net.SplitHostPort(c.Mirror); err != nil {
+			errs = append(errs, fmt.Errorf("mirror: %q: want host and port, such as 127.0.0.1:5050: %w", c.Mirror, err))
+		}
+	}
+	if !isHTTPURL(c.MirrorHub) {
+		errs = append(errs, fmt.Errorf("mirror_hub: %q: want an address such as %s", c.MirrorHub, mirror.DefaultHub))
+	}
+	if c.MirrorMaxBytes <= 0 {
+		errs = append(errs, fmt.Errorf("mirror_max_bytes: %d: want a number of bytes", c.MirrorMaxBytes))
+	}
+	if _, err := c.MirrorFloor(); err != nil {
+		errs = append(errs, err)
+	}
+	if c.MirrorRemember < time.Second {
+		errs = append(errs, fmt.Errorf("mirror_remember: %v: want a duration of at least 1s, such as 72h", c.MirrorRemember))
+	}
+	errs = append(errs, validateHostPatterns("mirror_origin", c.MirrorOrigin), validateHostPatterns("mirror_outage_trust", c.MirrorOutageTrust),
+		validateHostPatterns("mirror_private_origin", c.MirrorPrivateOrigin))
+	for _, host := range c.MirrorHosts {
+		if !hostAndPort.MatchString(strings.TrimPrefix(host, "*.")) || strings.Contains(host, ":") {
+			errs = append(errs, fmt.Errorf("mirror_hosts: %q: want a host name without a scheme or port, such as mirror.example.org", host))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func validateHostPatterns(key string, patterns []string) error {
+	var errs []error
+	for _, pattern := range patterns {
+		if _, err := path.Match(pattern, ""); err != nil || strings.ContainsAny(pattern, "/@ ") {
+			errs = append(errs, fmt.Errorf("%s: %q: want a host without a scheme or path, such as docker.io, "+
+				"registry.example.org:5000 or *.example.org", key, pattern))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func isHTTPURL(text string) bool {
+	u, err := url.Parse(text)
+	return err == nil && u.Host != "" && (u.Scheme == "https" || u.Scheme == "http")
+}
+
+// registries returns the value of RegistriesKey, with the home directory expanded in its paths.
+func (src Sources) registries(value any) (map[string]mirror.Registry, error) {
+	all, ok := value.(map[string]mirror.Registry)
+	if !ok {
+		return nil, errors.New("can be set only in the config file")
+	}
+	for host, r := range all {
+		r.CA, r.Cert, r.Key = src.path(r.CA), src.path(r.Cert), src.path(r.Key)
+		all[host] = r
+	}
+	return all, nil
+}
+
+// readRegistries parses the value of RegistriesKey in a config file.
+func readRegistries(file string, mapping *yaml.Node) (map[string]mirror.Registry, error) {
+	if isOmitted(mapping) {
+		return nil, nil
+	}
+	if mapping.Kind != yaml.MappingNode {
+		return nil, fmt.Errorf("%s:%d: %s: want settings by host, such as registry.example.org: {ca: ca.pem}", file, mapping.Line, RegistriesKey)
+	}
+	all := map[string]mirror.Registry{}
+	for i := 0; i+1 < len(mapping.Content); i += 2 {
+		host := strings.ToLower(mapping.Content[i].Value)
+		r, err := readRegistry(filepath.Dir(file), mapping.Content[i+1])
+		if _, duplicate := all[host]; duplicate {
+			err = errors.New("duplicate host")
+		}
+		if !hostAndPort.MatchString(host) {
+			err = errors.New("want a host with an optional port, without a scheme, path or wildcard")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s:%d: %s: %s: %w", file, mapping.Content[i].Line, RegistriesKey, host, err)
+		}
+		all[host] = r
+	}
+	return all, nil
+}
+
+// readRegistry parses the settings of one registry. Paths are relative to dir.
+func readRegistry(dir string, mapping *yaml.Node) (r mirror.Registry, err error) {
+	err = readFields(mapping, "ca: ca.pem", func(key, value string) error { return setRegistryKey(&r, dir, key, value) })
+	switch {
+	case err != nil:
+		return r, err
+	case r.Key != "" && r.Cert == "":
+		return r, errors.New("key: requires cert")
+	case r.PlainHTTP && (r.CA != "" || r.Cert != "" || r.InsecureSkipVerify):
+		return r, errors.New("plain_http: cannot be combined with ca, cert or insecure_skip_verify")
+	case r.PlainHTTP && strings.HasPrefix(r.Upstream, "https:"):
+		return r, errors.New("plain_http: contradicts the scheme of upstream")
+	}
+	return r, nil
+}
+
+func setRegistryKey(r *mirror.Registry, dir, key, value string) (err error) {
+	switch key {
+	case "ca":
+		r.CA = relativeTo(dir, value)
+	case "cert":
+		r.Cert = relativeTo(dir, value)
+	case "key":
+		r.Key = relativeTo(dir, value)
+	case "plain_http":
+		r.PlainHTTP, err = input.Bool(value)
+	case "insecure_skip_verify":
+		r.InsecureSkipVerify, err = input.Bool(value)
+	case "upstream":
+		r.Upstream = value
+		if value != "" && (!isHTTPURL(value) || strings.ContainsAny(value, "@?#")) {
+			err = errors.New("want a URL without a password or query, such as https://harbor.example.org/dockerhub")
+		}
+	default:
+		err = errors.New("unknown key (known: ca, cert, key, plain_http, insecure_skip_verify, upstream)")
+	}
+	return err
+}
+
+// relativeTo resolves a path against dir, unless it is empty, absolute or in the home directory.
+func relativeTo(dir, file string) string {
+	if file == "" || !localpath.IsRelative(file) || strings.HasPrefix(filepath.ToSlash(file), "~/") {
+		return file
+	}
+	return filepath.Join(dir, file)
+}

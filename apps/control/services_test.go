@@ -1,0 +1,102 @@
+package control
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/tapestry-dolr/tapestry/apps/tunnel"
+)
+
+func clientOfHandler(t *testing.T, h http.Handler) *Client {
+	t.Chdir(t.TempDir()) // The absolute path may be too long for a socket.
+	l, err := net.Listen("unix", "socket")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &http.Server{Handler: h}
+	go server.Serve(l)
+	t.Cleanup(func() { server.Close() })
+	return NewClient("socket", 0)
+}
+
+func TestOlderDaemonRefusesNewOptions(t *testing.T) {
+	mux := http.NewServeMux()
+	mux.Handle("/v1/expose", streamVerb(func(context.Context, struct{ Name, Backend string }, func(tunnel.Event)) error { return nil }))
+	c := clientOfHandler(t, mux)
+	if err := c.Expose(t.Context(), tunnel.ExposeSpec{Allow: "x"}, nil); !errors.Is(err, ErrOldDaemon) || !strings.Contains(err.Error(), "--allow") {
+		t.Errorf("with a new option: %v", err)
+	}
+	if err := c.Expose(t.Context(), tunnel.ExposeSpec{}, nil); CodeOf(err) != NoDaemon {
+		t.Errorf("without new options: %v", err)
+	}
+}
+
+func TestPublishExcludeIsNeverIgnored(t *testing.T) {
+	requests := 0
+	mux := http.NewServeMux()
+	mux.HandleFunc("/v1/publish", func(w http.ResponseWriter, _ *http.Request) { // as in release 0.10.0
+		requests++
+		io.WriteString(w, "{}")
+	})
+	c := clientOfHandler(t, mux)
+	q := PublishRequest{Paths: []string{"/a"}, Exclude: map[int][]string{0: {"key"}}}
+	if _, err := c.Publish(t.Context(), q); !errors.Is(err, ErrOldDaemon) || !strings.Contains(err.Error(), "--exclude") || requests > 0 {
+		t.Errorf("with a pattern: %v after %d requests", err, requests)
+	}
+	q.Exclude[0] = nil
+	if _, err := c.Publish(t.Context(), q); err != nil {
+		t.Errorf("without a pattern: %v", err)
+	}
+	if err := json.Unmarshal([]byte(`{"paths":["/a"],"newer":true}`), &q); err == nil {
+		t.Error("an unknown field was ignored")
+	}
+}
+
+func TestEmptyAllowIsNotOmitted(t *testing.T) {
+	for body, want := range map[string]string{`{}`: "", `{"allow":"x"}`: "x", `{"allow":""}`: tunnel.EmptyList, `{"allow":"[]"}`: tunnel.EmptyList} {
+		var q exposeRequest
+		if err := json.Unmarshal([]byte(body), &q); err != nil || q.spec().Allow != want {
+			t.Errorf("%s: %+v, %v", body, q.spec(), err)
+		}
+	}
+}
+
+// echoPiper echoes, and ends its data regularly only for the service "complete".
+type echoPiper struct{}
+
+func (echoPiper) Pipe(_ context.Context, q tunnel.ConnectSpec, open func() (net.Conn, error)) error {
+	c, err := open()
+	if err != nil {
+		return err
+	}
+	io.Copy(c, c)
+	if q.Name == "complete" {
+		c.(chunkedConn).CloseWrite()
+	}
+	return c.Close()
+}
+
+func TestPipeReportsTruncation(t *testing.T) {
+	c := clientOfHandler(t, servePipe(echoPiper{}))
+	data := strings.Repeat("data", 1<<18)
+	for name, want := range map[string]error{"complete": nil, "truncated": errPipeReset} {
+		p, err := c.OpenPipe(t.Context(), tunnel.ConnectSpec{Name: name})
+		if err != nil {
+			t.Fatal(err)
+		}
+		go func() {
+			io.WriteString(p, data)
+			p.CloseWrite()
+		}()
+		if got, err := io.ReadAll(p); string(got) != data || err != want {
+			t.Errorf("%s: %d bytes, %v", name, len(got), err)
+		}
+		p.Close()
+	}
+}

@@ -1,0 +1,105 @@
+// Package doctor diagnoses problems with a host, a daemon and its overlay. Each check evaluates
+// readings that the caller has collected, and suggests a fix for each problem. The package performs
+// no I/O of its own.
+package doctor
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/apps/control"
+)
+
+// Readings is the input of the checks.
+type Readings struct {
+	Machine  control.Machine
+	Daemon   *Daemon // nil if no daemon is running
+	Runtimes []Runtime
+}
+
+// Daemon holds the readings obtained from a running daemon.
+type Daemon struct {
+	control.ExamineReply
+	Status control.StatusReply
+	Nodes  []tapestry.NodeInfo
+}
+
+// State is the result of a check.
+type State string
+
+// The states.
+const (
+	OK      State = "ok"
+	Wrong   State = "wrong"
+	Warning State = "warning" // worth knowing, but possibly intended or over; not a fault
+	Unknown State = "unknown" // the check's input was unavailable
+)
+
+// Finding is one result of a check.
+type Finding struct {
+	Check string   `json:"check"`
+	State State    `json:"state"`
+	Text  string   `json:"text"`
+	Fix   []string `json:"fix,omitempty"` // commands to run, or lines to add to a file
+}
+
+// Judge runs all checks. A check yields one finding per problem, so it may yield several.
+func Judge(r Readings) (all []Finding) {
+	d := r.Daemon
+	if d == nil {
+		all = append(all, Finding{"daemon", Unknown, "not running, so only this host is checked", []string{
+			"sudo systemctl start tapestry     # or however this daemon is started",
+		}})
+		return append(append(all, buffers(r.Machine)), routes(r.Machine, nil)...)
+	}
+	all = append(all, state(d.Status)...)
+	all = append(all, access(d.Status.Access)...)
+	all = append(all, hostChecks(r.Machine, *d)...)
+	all = append(all, versions(*d)...)
+	all = append(all, mirror(*d, r.Runtimes)...)
+	for _, e := range d.Status.Logged {
+		all = append(all, Finding{Check: "log", State: Warning, Text: e.String()})
+	}
+	return all
+}
+
+// hostChecks checks the daemon's host and its network.
+func hostChecks(m control.Machine, d Daemon) []Finding {
+	return slices.Concat(
+		[]Finding{clock(d.Members), buffers(m)}, routes(m, d.Status.Conditions), ports(d), paths(d.Status.Node),
+		[]Finding{files(d.Process, d.Status.Node), memory(d.Process)},
+	)
+}
+
+// Faults counts the findings whose state is Wrong.
+func Faults(all []Finding) (n int) {
+	for _, f := range all {
+		if f.State == Wrong {
+			n++
+		}
+	}
+	return n
+}
+
+// access reports who may join. An open overlay is no fault, because it may be intended.
+func access(a control.Access) (all []Finding) {
+	const check = "access"
+	switch text := a.Text(); {
+	case len(a.By) > 0:
+		all = append(all, Finding{Check: check, State: OK, Text: text})
+	case a.SecretOptional:
+		all = append(all, Finding{Check: check, State: Warning, Text: text})
+	case text != "":
+		all = append(all, Finding{check, Warning, text, []string{"tapestry daemon --private     # to convert a running overlay, see docs/networking.md"}})
+	}
+	return all
+}
+
+// count formats n with the singular or plural of noun.
+func count(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}

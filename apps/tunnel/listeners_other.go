@@ -1,0 +1,7 @@
+//go:build !linux
+
+package tunnel
+
+import "errors"
+
+func readListeners() (listenerTable, error) { return nil, errors.ErrUnsupported }

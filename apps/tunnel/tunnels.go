@@ -1,0 +1,78 @@
+package tunnel
+
+import (
+	"context"
+	"net"
+	"sync"
+
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/service"
+)
+
+// tunnels are the forwarded connections of one backend or port.
+type tunnels struct {
+	meter meter
+	group *job.Group // canceling it resets the connections
+	open  job.Tracker
+	// permits reports whether the current settings allow a connection with the remote end.
+	permits func(remote service.Addr) bool
+	guarded *sync.Map // Forwarder.guarded
+}
+
+// A guardedConn is a connection that is canceled if it is no longer permitted.
+type guardedConn struct {
+	remote  service.Addr
+	permits func(remote service.Addr) bool
+	cancel  context.CancelFunc
+}
+
+func (f *Forwarder) newTunnels(name, role string, permits func(service.Addr) bool) *tunnels {
+	return &tunnels{meter: f.metrics.meter(name, role), group: job.NewGroup(), permits: permits, guarded: &f.guarded}
+}
+
+// start runs tunnel in the background. After stop, it runs it with a canceled context.
+func (t *tunnels) start(tunnel func(context.Context)) {
+	task := t.open.Begin()
+	run := func() {
+		defer t.open.End(task)
+		tunnel(t.group.Context())
+	}
+	if !t.group.Go(run) {
+		run()
+	}
+}
+
+// forward is like splice, but resets the connections once they are no longer permitted.
+func (t *tunnels) forward(ctx context.Context, local, overlay net.Conn) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer t.guard(overlay, cancel)()
+	t.splice(ctx, local, overlay)
+}
+
+// guard calls cancel if the connection is or becomes forbidden before stop is called.
+func (t *tunnels) guard(overlay net.Conn, cancel context.CancelFunc) (stop func()) {
+	c := &guardedConn{remoteOf(overlay), t.permits, cancel}
+	t.guarded.Store(c, nil)
+	if !t.permits(c.remote) {
+		cancel()
+	}
+	return func() { t.guarded.Delete(c) }
+}
+
+// recheck resets the connections that changed settings forbid. f.mu must not be held.
+func (f *Forwarder) recheck() {
+	for key := range f.guarded.Range {
+		if c := key.(*guardedConn); !c.permits(c.remote) {
+			c.cancel()
+		}
+	}
+}
+
+// stop waits for the open connections until ctx is done, and resets the rest.
+func (t *tunnels) stop(ctx context.Context) {
+	t.open.Wait(ctx)
+	t.group.Stop()
+}
+
+func remoteOf(overlay net.Conn) service.Addr { return overlay.RemoteAddr().(service.Addr) }

@@ -1,7 +1,0 @@
-//go:build !linux
-
-package forward
-
-import "errors"
-
-func readListeners() (listenerTable, error) { return nil, errors.ErrUnsupported }

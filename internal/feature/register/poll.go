@@ -1,0 +1,184 @@
+package register
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
+)
+
+var errPreempted = errors.New("ballot preempted by another proposer")
+
+// A response is one member's reply or error.
+type response struct {
+	member idspace.ID
+	reply  *wire.RegisterReply
+	err    error
+}
+
+// poll sends q to all members of sets. It returns nil once a majority of each set has agreed.
+func (r *Register) poll(ctx context.Context, sets [][]idspace.ID, q *wire.RegisterRequest) error {
+	answers, waiting := r.broadcast(ctx, sets, q)
+	// A member is eligible unless it has returned ErrUnfit.
+	agreed, eligible := make(map[idspace.ID]bool), make(map[idspace.ID]bool)
+	for _, member := range slices.Concat(sets...) {
+		eligible[member] = true
+	}
+	var errs []error
+	began, giveUp, slow := time.Now(), (<-chan time.Time)(nil), time.NewTicker(slowRound)
+	defer slow.Stop()
+	for waiting > 0 {
+		select {
+		case <-giveUp:
+			return errors.Join(errs...)
+		case <-slow.C:
+			r.rediscover()
+		case hint := <-r.hints:
+			if r.learnMembers(hint) {
+				return errMembersChanged
+			}
+		case a := <-answers:
+			waiting--
+			if a.err != nil {
+				errs = append(errs, fmt.Errorf("%s: %w", a.member.Short(), a.err))
+				eligible[a.member] = !errors.Is(a.err, ErrUnfit)
+				if !r.isQuorum(sets, eligible) {
+					return fmt.Errorf("%w: %w", ErrNoQuorum, errors.Join(errs...))
+				}
+				continue
+			}
+			r.Learn(a.reply.Record)
+			if a.reply.Refused {
+				errs = append(errs, fmt.Errorf("%s: %w", a.member.Short(), errPreempted))
+				if giveUp == nil {
+					// Do not wait long for unresponsive members: the next ballot may succeed without them.
+					giveUp = time.After(stragglerTimeout(began))
+				}
+				continue
+			}
+			agreed[a.member] = true
+			if r.isQuorum(sets, agreed) {
+				return nil
+			}
+		case <-ctx.Done():
+			return errors.Join(append(errs, ctx.Err())...)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// broadcast sends q once to each distinct member of sets, and returns the number of members. The
+// requests continue after the caller returns, so that slow members also receive q.
+func (r *Register) broadcast(ctx context.Context, sets [][]idspace.ID, q *wire.RegisterRequest) (answers <-chan response, members int) {
+	all := slices.Concat(sets...)
+	slices.SortFunc(all, idspace.Compare)
+	all = slices.Compact(all)
+	to := make(chan response, len(all))
+	for _, member := range all {
+		if !r.spawn(func(stopped context.Context) {
+			within, cancel := detached(ctx)
+			defer cancel()
+			defer context.AfterFunc(stopped, cancel)()
+			reply, err := r.send(within, member, q)
+			if stopped.Err() != nil {
+				err = ErrStopped
+			}
+			to <- response{member, reply, err}
+		}) {
+			to <- response{member: member, err: ErrStopped}
+		}
+	}
+	return to, len(all)
+}
+
+// detached returns a context that has ctx's deadline but ignores its cancellation.
+func detached(ctx context.Context) (context.Context, context.CancelFunc) {
+	if until, ok := ctx.Deadline(); ok {
+		return context.WithDeadline(context.WithoutCancel(ctx), until)
+	}
+	return context.WithCancel(context.WithoutCancel(ctx))
+}
+
+// majorities reports whether agreed includes a majority of each set.
+func majorities(sets [][]idspace.ID, agreed map[idspace.ID]bool) bool {
+	for _, list := range sets {
+		n := 0
+		for _, member := range list {
+			if agreed[member] {
+				n++
+			}
+		}
+		if 2*n <= len(list) {
+			return false
+		}
+	}
+	return true
+}
+
+// fastRead reads the members' records without starting a ballot. It returns the state if a quorum
+// has accepted the same ballot, and nil otherwise.
+func (r *Register) fastRead(ctx context.Context) *wire.RegisterState {
+	sets := r.memberSets(r.known)
+	answers, waiting := r.broadcast(ctx, sets, &wire.RegisterRequest{Name: r.name})
+	records, replied := make(map[idspace.ID]*wire.RegisterRecord), make(map[idspace.ID]bool)
+	began, giveUp, slow := time.Now(), (<-chan time.Time)(nil), time.NewTicker(slowRound)
+	defer slow.Stop()
+	for waiting > 0 {
+		select {
+		case <-slow.C:
+			r.rediscover()
+		case hint := <-r.hints:
+			if r.learnMembers(hint) {
+				return nil
+			}
+		case a := <-answers:
+			waiting--
+			if a.err == nil {
+				records[a.member], replied[a.member] = a.reply.Record, true
+			}
+		case <-giveUp:
+			return nil
+		case <-ctx.Done():
+			return nil
+		}
+		if s := r.committed(records); s != nil {
+			return s
+		}
+		if giveUp == nil && r.isQuorum(sets, replied) {
+			// A quorum has replied but disagrees. Wait only briefly, because the other members may be dead.
+			giveUp = time.After(stragglerTimeout(began))
+		}
+	}
+	return nil
+}
+
+// stragglerTimeout returns how long to wait for further members when the replies so far are
+// inconclusive: twice the time elapsed, and at least 10 ms.
+func stragglerTimeout(began time.Time) time.Duration {
+	return max(2*time.Since(began), 10*time.Millisecond)
+}
+
+// committed returns the newest state in records if a quorum has accepted it, and nil otherwise.
+func (r *Register) committed(records map[idspace.ID]*wire.RegisterRecord) *wire.RegisterState {
+	var latest *wire.RegisterRecord
+	for _, record := range records { // unordered: finds the maximum
+		if latest == nil || compare(record.Accepted, latest.Accepted) > 0 {
+			latest = record
+		}
+	}
+	same := make(map[idspace.ID]bool)
+	for member, record := range records { // unordered: fills a map
+		same[member] = compare(record.Accepted, latest.Accepted) == 0
+	}
+	switch {
+	case compare(latest.GetAccepted(), r.ballot) < 0, !r.isQuorum(r.memberSets(latest.GetState()), same):
+		return nil
+	case latest.State == nil:
+		return &wire.RegisterState{Members: wire.PackIDs(r.initial)}
+	}
+	return latest.State
+}

@@ -1,0 +1,258 @@
+package register
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/crypto"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/feature/publisher"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
+	"github.com/tapestry-dolr/tapestry/publish/pointers"
+)
+
+const (
+	// App is the reserved application for register requests. Members also publish their
+	// registers under it, so that other nodes can find them.
+	App = "/tapestry/register"
+	// voteLogApp is the reserved application for exchanging the vote logs of members.
+	voteLogApp = "/tapestry/votes"
+)
+
+func registerKey(name string) pointers.Key {
+	return pointers.Key{GUID: idspace.Hash([]byte(App + "/" + name)), App: App}
+}
+
+// A Service connects the registers of one node to the overlay. It is safe for concurrent use.
+type Service struct {
+	*Elections
+	node      *overlay.Node
+	publisher *publisher.Publisher
+	key       crypto.PrivKey // signs the vote log
+	logs      *LogStore
+	member    *Member // nil without a datastore
+}
+
+// OpenService returns a Service with the state that an earlier run has persisted.
+func OpenService(ctx context.Context, n *overlay.Node, p *publisher.Publisher) (s *Service, err error) {
+	s = &Service{Elections: newElections(n.Self), node: n, publisher: p, key: n.Host.Key()}
+	s.logs, err = openLogStore(ctx, n.Store, n.StoreKey("votes"), n.Network, s.isNeighbor)
+	if err == nil && n.Store != nil && s.key != nil { // n.Start reports a missing key.
+		s.member, err = openMember(ctx, s)
+	}
+	return s, overlay.DatastoreError(err)
+}
+
+// Start registers the handlers and starts the background work.
+func (s *Service) Start() {
+	s.node.Handle(App, overlay.Handler{Deliver: s.handleRequest})
+	s.node.Handle(voteLogApp, overlay.Handler{Deliver: s.handleVoteLog})
+	if s.member != nil {
+		s.member.start()
+	}
+}
+
+// Stop stops the background work. The node still answers requests.
+func (s *Service) Stop() {
+	if s.member != nil {
+		s.member.group.Stop()
+	}
+}
+
+// NeighborChanged reports that a neighbor has appeared, restarted or gone. It does not block.
+func (s *Service) NeighborChanged(id idspace.ID) {
+	if s.member != nil {
+		s.member.votes.neighborChanged(id)
+		s.member.checks.neighborChanged(id)
+	}
+}
+
+// Open returns a proposer for a register. members are used if the register does not exist yet.
+func (s *Service) Open(ctx context.Context, name string, members []idspace.ID) (*Register, error) {
+	const op = "register"
+	send := s.sendShared
+	if len(members) == 1 {
+		send = s.send
+	}
+	r := New(name, slices.Clone(members), send, s.node.Spawn)
+	var found bool
+	err := s.Call(ctx, op, func(ctx context.Context) (err error) {
+		found, err = r.Discover(ctx, s.discover)
+		return err
+	})
+	switch {
+	case found || (len(members) > 0 && s.node.State() < overlay.StateLeft):
+		return r, nil
+	case errors.Is(err, overlay.ErrNotFound):
+		err = &overlay.OpError{Op: op, Err: fmt.Errorf("%w: there is no register %q yet: name its members to create it", overlay.ErrNotFound, name)}
+	case err == nil:
+		err = &overlay.OpError{Op: op, Err: overlay.ErrUnknown}
+	}
+	return nil, err
+}
+
+// Call runs a call of the proposer, and converts its error. The call ends when the node stops.
+func (s *Service) Call(ctx context.Context, op string, f func(context.Context) error) error {
+	if err := s.node.Admit(ctx); err != nil {
+		return &overlay.OpError{Op: op, Err: err}
+	}
+	defer s.node.Calls.End(s.node.Calls.Begin())
+	ctx, cancel := job.WithCancelOf(ctx, s.node.Jobs.Context())
+	defer cancel()
+	return s.CallError(op, f(ctx))
+}
+
+// CallError converts an error of this package to that of the API.
+func (s *Service) CallError(op string, err error) error {
+	if err == nil {
+		return nil
+	}
+	unknown := errors.Is(err, ErrIndeterminate)
+	switch {
+	case errors.Is(err, ErrStopped), s.node.State() >= overlay.StateLeft:
+		err = s.node.StopError()
+	case errors.Is(err, ErrNewMembers):
+		err = fmt.Errorf("%w: %w", overlay.ErrOption, err)
+	}
+	if unknown {
+		err = overlay.Indeterminate(err)
+	}
+	return &overlay.OpError{Op: op, Err: err}
+}
+
+// isNeighbor reports whether p is this node's host, or has a link to it.
+func (s *Service) isNeighbor(p peer.ID) (yes bool) {
+	s.node.P2P.Inspect(func(core node.View) { yes = core.Linked(overlay.IDOf(p)) })
+	return yes || p == s.node.Host.ID()
+}
+
+// errNoDatastore is matched by its text in remote errors, so the text must not change.
+var errNoDatastore = fmt.Errorf("%w: a member of a register needs a datastore (WithDatastore)", ErrUnfit)
+
+func (s *Service) answer(ctx context.Context, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
+	if s.member == nil {
+		return nil, errNoDatastore
+	}
+	return s.member.Answer(ctx, q)
+}
+
+func (s *Service) handleRequest(ctx context.Context, in overlay.Inbound) ([]byte, error) {
+	q, err := wire.Unpack(in.Payload, new(wire.RegisterRequest))
+	if err != nil {
+		return nil, err
+	}
+	a, err := s.answer(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	return wire.Pack(a), nil
+}
+
+func (s *Service) handleVoteLog(ctx context.Context, in overlay.Inbound) ([]byte, error) {
+	return s.logs.Exchange(ctx, in.Payload)
+}
+
+// send retransmits the request until the member replies.
+func (s *Service) send(ctx context.Context, member idspace.ID, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
+	if s.node.State() == overlay.StateNew {
+		return nil, fmt.Errorf("%w: %w", ErrUnfit, overlay.ErrNotJoined)
+	}
+	if member == s.node.Self {
+		return s.answer(ctx, q)
+	}
+	d, err := s.node.Send(ctx, "register", &env.SendRequest{Key: member, Exact: true, Repeat: true, App: App, Payload: wire.Pack(q)})
+	if errors.Is(err, overlay.HandlerError(errNoDatastore.Error())) || errors.Is(err, overlay.HandlerError(ErrLost.Error())) || errors.Is(err, overlay.ErrNotJoined) {
+		err = fmt.Errorf("%w: %w", ErrUnfit, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return wire.Unpack(d.Reply, new(wire.RegisterReply))
+}
+
+var errAlone = errors.New("this node has no neighbor to confirm that it has not voted on the register before")
+
+// sendShared is send for a register that has other members. A node that has lost its datastore and
+// started an overlay of its own has no log holders, and must not take such a register for a new
+// one.
+func (s *Service) sendShared(ctx context.Context, member idspace.ID, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
+	if member == s.node.Self && s.member != nil && !s.member.Has(q.Name) && s.node.State() != overlay.StateNew && !s.node.P2P.IsClient() {
+		if live, _ := s.logHolders(); len(live) == 0 {
+			return nil, errAlone
+		}
+	}
+	return s.send(ctx, member, q)
+}
+
+// memberQueryTimeout bounds the query of a node that advertises a register.
+const memberQueryTimeout = 3 * time.Second
+
+// discover is a DiscoverFunc.
+func (s *Service) discover(ctx context.Context, name string, found func(*wire.RegisterRecord)) error {
+	var queries sync.WaitGroup
+	defer queries.Wait()
+	return s.node.LocateEach(ctx, registerKey(name), overlay.Lookup{All: true, Limit: math.MaxInt}, func(members []env.Replica) bool {
+		for _, m := range members {
+			queries.Go(func() {
+				ctx, cancel := context.WithTimeout(ctx, memberQueryTimeout)
+				defer cancel()
+				a, err := s.send(ctx, m.Server, &wire.RegisterRequest{Name: name})
+				if err == nil && a.Record.State != nil {
+					found(a.Record)
+				}
+			})
+		}
+		return true
+	})
+}
+
+// advertise makes this node discoverable as a member of a register, or stops that.
+func (s *Service) advertise(ctx context.Context, name string, isMember bool) error {
+	key := registerKey(name)
+	var placed, served bool
+	s.node.P2P.Inspect(func(core node.View) {
+		placed = core.IsPlaced(key)
+		served = core.Publishes(key)
+	})
+	switch {
+	case isMember && !placed:
+		return s.publisher.Publish(ctx, key)
+	case !isMember && served:
+		return s.publisher.Unpublish(ctx, key)
+	}
+	return nil
+}
+
+// logHolders returns the node's responsive ring neighbors, and the number of the others.
+func (s *Service) logHolders() (live []idspace.ID, suspects int) {
+	s.node.P2P.Inspect(func(core node.View) {
+		for _, id := range core.Tables().Leaves.All() {
+			if core.Suspects(id) {
+				suspects++
+			} else {
+				live = append(live, id)
+			}
+		}
+	})
+	return live, suspects
+}
+
+// exchangeLog calls LogStore.Exchange on another node.
+func (s *Service) exchangeLog(ctx context.Context, id idspace.ID, signed []byte) ([]byte, error) {
+	d, err := s.node.SendTo(ctx, id, voteLogApp, signed)
+	if errors.Is(err, overlay.ErrNoHandler) { // The node has not registered its handlers yet.
+		return nil, nil
+	}
+	return d.Reply, err
+}
