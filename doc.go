@@ -105,4 +105,7 @@
 // CHANGELOG.md, and their nodes share an overlay with this release. The data of all releases opens.
 // Nodes speak the libp2p protocol /tapestry/NETWORK/1.0.0, and docs/protocol.md specifies how they
 // negotiate versions and features. The JSON encoding of [Status] only gains fields.
+//
+// The packages in apps and protocol, and those of the algorithm, such as routing, are importable
+// only because Go requires it. Their names may change in any release (docs/architecture.md).
 package tapestry

@@ -5,6 +5,8 @@
 // Begin with set.go; change.go inserts and removes members. The set sends no messages. It is
 // gossiped in heartbeat/membership/exchange.go, and first filled by the join (join.go there).
 //
+// It imports only protocol.
+//
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry].
 //

@@ -9,6 +9,10 @@
 //     (lookup.go) in order of latency (comparePointers in pointer.go).
 //   - RouteToObject is locate/messages/on_send.go.
 //
+// Below it, package messages implements RouteToObject and RouteToNode, package replicas chooses the
+// replica for a call (replicas/choice.go), and package vicinity describes the nodes nearby. They
+// import only publish, routing, surrogate, the tables and protocol.
+//
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry], and call Node.LocateObject.
 //

@@ -5,6 +5,9 @@
 // surrogate/surrogate.go. The join that fills the map (JSAC §III-C) is in heartbeat/membership:
 // join.go for the new node, and insert.go for the others.
 //
+// Below it, package links holds the RTT and the backpointers of each neighbor. Both import only
+// protocol.
+//
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry].
 //

@@ -6,6 +6,9 @@
 // neighbormap/map.go, and routing/request.go forwards messages by its result. The join, in which
 // the surrogate inserts a new node, is in heartbeat/membership (join.go, insert.go).
 //
+// Below it, package absence decides when a root may report an object as absent. Both import only
+// neighbormap, leafset and protocol.
+//
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry].
 //

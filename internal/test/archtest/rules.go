@@ -10,6 +10,7 @@ type Rule struct {
 func Rules() []Rule {
 	return []Rule{
 		{"imports", imports},
+		{"siblings", siblings},
 		{"command-packages", commandPackages},
 		{"purity", purity},
 		{"map-order", mapOrder},

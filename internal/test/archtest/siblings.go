@@ -1,0 +1,62 @@
+package archtest
+
+import (
+	"go/ast"
+	"strings"
+)
+
+// siblings checks that no two directories with the same parent import each other, directly or
+// through a third. A directory includes those below it. Test support is exempt.
+func siblings(t *Tree) (found []Finding) {
+	type edge struct {
+		from, to string
+		file     *File
+		spec     *ast.ImportSpec
+	}
+	var edges []edge
+	next := map[string][]string{}
+	t.production(func(d *Folder, f *File) {
+		for _, spec := range f.Imports {
+			imported, isLocal := t.local(unquote(spec.Path))
+			from, to, ok := diverge(d.Path, imported)
+			if isLocal && ok && d.Package.Kind == Layered {
+				edges = append(edges, edge{from, to, f, spec})
+				next[from] = append(next[from], to)
+			}
+		}
+	})
+	for _, e := range edges {
+		if reaches(next, e.to, e.from, map[string]bool{}) {
+			found = append(found, t.find(e.file, e.spec, "%s imports %s, which depends on it", e.from, e.to))
+		}
+	}
+	return found
+}
+
+// diverge returns the sibling directories that contain a and b. There are none if one of the two
+// contains the other.
+func diverge(a, b string) (aboveA, aboveB string, ok bool) {
+	as, bs := strings.Split(a, "/"), strings.Split(b, "/")
+	for i := range min(len(as), len(bs)) {
+		if as[i] != bs[i] {
+			return strings.Join(as[:i+1], "/"), strings.Join(bs[:i+1], "/"), a != "." && b != "."
+		}
+	}
+	return "", "", false
+}
+
+func reaches(next map[string][]string, from, to string, seen map[string]bool) bool {
+	if from == to {
+		return true
+	}
+	if seen[from] {
+		return false
+	}
+	seen[from] = true
+	for _, step := range next[from] {
+		if reaches(next, step, to, seen) {
+			return true
+		}
+	}
+	return false
+}
