@@ -2,6 +2,7 @@ package archtest
 
 import (
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 )
@@ -10,7 +11,8 @@ import (
 // that are missing from the layer table, so that every new package gets a layer.
 func imports(t *Tree) (found []Finding) {
 	for _, d := range t.Folders {
-		if !d.Known {
+		isOverview := len(d.Files) == 1 && path.Base(d.Files[0].Path) == "doc.go" && len(d.Files[0].Decls) == 0
+		if !d.Known && !isOverview {
 			found = append(found, Finding{Path: d.Files[0].Path, Line: 1,
 				Text: fmt.Sprintf("directory %s has no layer: add it to internal/test/archtest/layers.go", d.Path)})
 		}

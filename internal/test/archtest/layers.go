@@ -35,7 +35,6 @@ const TopPure = 6
 // layers encodes the diagram in docs/architecture.md. For why application messages have their own
 // package, see docs/adr/0041-directory-tree.md.
 var layers = []Package{
-	{Path: "protocol", Layer: 0},
 	{Path: "protocol/idspace", Layer: 0},
 	{Path: "protocol/keyrange", Layer: 0},
 	{Path: "protocol/mono", Layer: 0},
@@ -66,8 +65,7 @@ var layers = []Package{
 	{Path: "locate/messages", Layer: 5},
 	{Path: "routing/multicast", Layer: 5},
 	{Path: "routing/holecheck", Layer: 5},
-	{Path: "internal/core", Layer: 6},
-	{Path: "internal", Layer: 7},
+	{Path: "internal/core/node", Layer: 6},
 	{Path: "admission", Layer: 7},
 	{Path: "internal/base", Layer: 7, Only: []string{"internal/base"}},
 	{Path: "internal/trace", Layer: 7},
@@ -86,7 +84,7 @@ var layers = []Package{
 	{Path: "transfer", Layer: 9, Only: []string{".", "internal/base", "internal/p2p", "locate/replicas"}},
 	{Path: "service", Layer: 9, Only: []string{".", "service", "internal/base", "locate/replicas", "internal/feature"}},
 	{Path: "apps", Layer: 10},
-	{Path: "cmd", Layer: 11},
+	{Path: "cmd/tapestry", Layer: 10},
 	{Path: "apps/files/space", Layer: 10, Only: []string{"internal/base"}},
 	{Path: "apps/files/filestat", Layer: 10, Only: []string{}},
 	{Path: "apps/files/folder", Layer: 10, Only: []string{"apps/files/filestat", "apps/files/space", "internal/base"}},
@@ -131,6 +129,7 @@ var beside = map[[2]string]bool{
 	{"internal/p2p", "internal/trace"}:        true,
 	{"internal/sim", "internal/trace"}:        true,
 	{"internal/sim", "internal/base"}:         true,
+	{"cmd/tapestry", "apps"}:                  true,
 	{"mirror", "transfer"}:                    true,
 
 	{"internal/p2p", "internal/p2p/rostersync"}:     true,
@@ -139,12 +138,16 @@ var beside = map[[2]string]bool{
 	{"internal/p2p/rostersync", "internal/base"}:    true,
 	{"internal/p2p/rostersync", "internal/p2p"}:     true,
 
+	{"cmd/tapestry", "apps/files/delta"}:      true,
 	{"apps", "apps/files/delta"}:              true,
+	{"cmd/tapestry", "apps/files/folder"}:     true,
 	{"apps", "apps/files/folder"}:             true,
+	{"cmd/tapestry", "apps/files/space"}:      true,
 	{"apps", "apps/files/space"}:              true,
 	{"apps/files/delta", "apps/files/folder"}: true,
 	{"apps/files/folder", "apps/files/space"}: true,
 
+	{"cmd/tapestry", "apps/files/filestat"}:      true,
 	{"apps", "apps/files/filestat"}:              true,
 	{"apps/files/folder", "apps/files/filestat"}: true,
 }
