@@ -106,6 +106,10 @@
 // Nodes speak the libp2p protocol /tapestry/NETWORK/1.0.0, and docs/protocol.md specifies how they
 // negotiate versions and features. The JSON encoding of [Status] only gains fields.
 //
-// The packages in apps and protocol, and those of the algorithm, such as routing, are importable
-// only because Go requires it. Their names may change in any release (docs/architecture.md).
+// # Source tree
+//
+// The directories neighbormap, leafset, surrogate, routing, heartbeat, publish and locate hold the
+// algorithm, on protocol. internal runs it, and this package imports only those and admission; it
+// begins in node.go. apps, and the command in cmd, are built on it. The algorithm, protocol and
+// apps are importable only because Go requires it, and their names may change in any release.
 package tapestry

@@ -27,7 +27,7 @@ const DefaultTimeout = overlay.DefaultTimeout
 
 // A Node is a participant in an overlay, attached to a libp2p host. It is safe for concurrent use.
 type Node struct {
-	// No field or method leads to the type of the overlay or of a service; see stack.Slot.
+	// No field or method leads to the type of the overlay or of a feature; see stack.Slot.
 	stackSlot
 	host     host.Host
 	id       ID

@@ -68,7 +68,7 @@ func (n *Node) PublishedIn(app AppID) iter.Seq[GUID] {
 	}
 }
 
-// published is separate, because callers inline Published and must not reach the services; see
+// published is separate, because callers inline Published and must not reach the features; see
 // stack.Slot.
 //
 //go:noinline

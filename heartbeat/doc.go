@@ -8,8 +8,8 @@
 // Begin with series.go, which sends the beacons; on_beacon.go answers them. The tables are repaired
 // after a failure in heartbeat/membership/maintenance.go.
 //
-// Below it, package membership joins, gossips and leaves. Both import only routing, surrogate, the
-// tables and protocol.
+// Below it, package membership joins, gossips and leaves. Both import only routing, surrogate,
+// neighbormap, leafset and protocol.
 //
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry].

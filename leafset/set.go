@@ -90,3 +90,15 @@ func (s *Set) Suspected(id idspace.ID) bool { return slices.Contains(s.suspects,
 // Wraps reports whether every member is on both sides, which means that there are at most perSide
 // members. It is true for an empty set.
 func (s *Set) Wraps() bool { return s.Len() == len(s.cw) }
+
+// Covers reports whether id lies within the range of the set: the arc from the farthest
+// counterclockwise member through self to the farthest clockwise member. If the set is not full,
+// the range is the whole ring. Unlike the covered span (see Covered), the range may contain unknown
+// nodes.
+func (s *Set) Covers(id idspace.ID) bool {
+	n := len(s.cw)
+	if s.Len() < 2*s.perSide {
+		return true
+	}
+	return s.clockwise(id, s.cw[n-1]) <= 0 || s.counterclockwise(id, s.ccw[n-1]) <= 0
+}

@@ -11,7 +11,9 @@
 //
 // Below it, package messages implements RouteToObject and RouteToNode, package replicas chooses the
 // replica for a call (replicas/choice.go), and package vicinity describes the nodes nearby. They
-// import only publish, routing, surrogate, the tables and protocol.
+// import only publish, routing, surrogate, neighbormap, leafset and protocol.
+//
+// Callers ask package replicas through internal/overlay/choice.
 //
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry], and call Node.LocateObject.

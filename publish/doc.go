@@ -11,7 +11,8 @@
 //   - the join in heartbeat/membership.
 //
 // Below it, package pointers stores the pointers and expires them (pointers/expiry.go), and package
-// placement moves and renews them. They import only routing, surrogate, the tables and protocol.
+// placement moves and renews them. They import only routing, surrogate, neighbormap, leafset and
+// protocol.
 //
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry], and call Node.PublishObject.

@@ -12,7 +12,7 @@
 // (locate/algorithm.go). RouteToObject and RouteToNode are in locate/messages/on_send.go.
 //
 // Below it, package multicast reaches all nodes under a prefix, and package holecheck verifies that
-// a slot is empty. They import only surrogate, the tables and protocol.
+// a slot is empty. They import only surrogate, neighbormap, leafset and protocol.
 //
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry], whose Node.Routing is the libp2p router.

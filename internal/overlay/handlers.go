@@ -6,7 +6,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/p2p"
 )
 
-// The types with which a service receives messages and streams.
+// The types with which a feature receives messages and streams.
 type (
 	Handler = p2p.Handler
 	Merge   = p2p.Merge

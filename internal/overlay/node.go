@@ -1,10 +1,10 @@
 // Package overlay is the call layer. It turns the requests of the core into blocking calls with
-// deadlines, spans and errors. The services and the public API make their calls through a [Node].
+// deadlines, spans and errors. The features and the public API make their calls through a [Node].
 //
 //	call.go        gives a call its deadline, and submits it to the core
 //	state.go       the life cycle, which decides whether a call may run; join.go joins and leaves
 //	errors.go      the errors, which the root package re-exports or converts
-//	handlers.go    registers what a service receives
+//	handlers.go    registers what a feature receives
 //	send.go        messages to a node, a key or an object
 //	locate.go      lookups; servers.go has the roots list all servers of an object
 //	multicast.go   messages and queries to all nodes under a prefix
@@ -35,7 +35,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
-// Config holds the settings that the calls and the services share.
+// Config holds the settings that the calls and the features share.
 type Config struct {
 	Host       nodehost.Host
 	Network    string
@@ -74,10 +74,10 @@ type Node struct {
 // IDOf returns the ID of the node on the host p.
 func IDOf(p peer.ID) idspace.ID { return records.IDOf(p) }
 
-// WithDialBackoff is nodehost.WithBackoff, for the services.
+// WithDialBackoff is nodehost.WithBackoff, for the features.
 func WithDialBackoff(ctx context.Context) context.Context { return nodehost.WithBackoff(ctx) }
 
-// New returns a Node that does not run yet, so that the services can first load their state.
+// New returns a Node that does not run yet, so that the features can first load their state.
 func New(cfg Config) *Node {
 	n := &Node{Config: cfg, lifecycle: newLifecycle(), Self: IDOf(cfg.Host.ID()), Jobs: job.NewGroup(), servers: newServerCache()}
 	n.Retrier = newRetrier(n.Jobs.Context())

@@ -47,7 +47,7 @@ func newBoundedStore(store datastore.Batching) *boundedStore {
 }
 
 // StopWaitingForStore limits all current and future waits for the datastore to StoreGrace, so that
-// the services can stop while the disk is stalled.
+// the features can stop while the disk is stalled.
 func (n *Node) StopWaitingForStore() { n.store.stopWaiting() }
 
 // OnStopWaitingForStore calls f after StopWaitingForStore, for other waits for the same disk.

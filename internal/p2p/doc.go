@@ -1,6 +1,6 @@
 // Package p2p runs one overlay node on a libp2p host. The protocol is a single-threaded state
 // machine (package node). This package feeds it messages, timers and local requests, and performs
-// its I/O by implementing env.World. The sibling packages do the jobs that need no access to the
+// its I/O by implementing env.World. The packages below it do the jobs that need no access to the
 // event loop:
 //
 //	mailbox     the loop's input queues and timers

@@ -172,7 +172,7 @@ func (c *conflicts) warnUnreadable(p peer.ID, f *fault) {
 func newLRU[K comparable, V any](size int) lru.Cache[K, V] {
 	l, err := lru.New[K, V](size)
 	if err != nil {
-		panic(err) // NewLRU fails only for a size below 1.
+		panic(err) // lru.New fails only for a size below 1.
 	}
 	return l
 }

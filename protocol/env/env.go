@@ -21,7 +21,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
-// World is the part of Env that the host or the simulator implements. Package node adds the Post
+// World is the part of Env that p2p or the simulator implements. Package node adds the Post
 // method to make a full Env.
 type World interface {
 	// Now returns the current time. It does not advance during a step (the handling of one input).

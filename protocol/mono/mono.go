@@ -1,5 +1,5 @@
 // Package mono defines the monotonic time that protocol code uses. A Time counts nanoseconds since
-// an epoch chosen by the host or the simulator.
+// an epoch chosen by p2p or the simulator.
 //
 // Protocol code gets the time from env.Env.Now and never reads a clock. Times of different nodes
 // must not be compared.

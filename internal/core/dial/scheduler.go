@@ -2,7 +2,7 @@
 //
 // A handshake costs as much as a hundred beacons, and one with a dead host costs the most. Nodes
 // that answer failures with dials congest their links, which looks like more failures. So a node
-// has one Scheduler, which the host and the simulator both run:
+// has one Scheduler, which p2p and the simulator both run:
 //
 //   - window.go: handshakes in flight are limited and paced, and the most urgent one goes first.
 //   - budget.go: dials that nothing depends on share one budget, which failures use up.

@@ -12,7 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate/absence"
 )
 
-// A View is what the host and the services may ask a Node between two steps. The methods of Node
+// A View is what package p2p and the features may ask a Node between two steps. The methods of Node
 // document it.
 //
 // No signature may lead to a state machine or to the pointer store. Every package that uses the

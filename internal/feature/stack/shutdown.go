@@ -124,7 +124,7 @@ func (s *Stack) leave(ctx context.Context, finish bool) error {
 	return err
 }
 
-// stopPublishing makes the node refuse new objects, and stops the services that publish in the
+// stopPublishing makes the node refuse new objects, and stops the features that publish in the
 // background.
 func (s *Stack) stopPublishing() {
 	s.Overlay.BeginDrain()
@@ -171,7 +171,7 @@ func (s *Stack) handOver(ctx context.Context) error {
 // closeResignTimeout is how long Close tries to release the node's leaderships.
 const closeResignTimeout = 500 * time.Millisecond
 
-// Close stops the services and the node without leaving the overlay.
+// Close stops the features and the node without leaving the overlay.
 func (s *Stack) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), closeResignTimeout)
 	defer cancel()

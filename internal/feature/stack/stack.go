@@ -1,4 +1,4 @@
-// Package stack assembles the services of one node. It opens and starts them, passes them the
+// Package stack assembles the features of one node. It opens and starts them, passes them the
 // core's events, and stops them in order (shutdown.go).
 package stack
 
@@ -45,7 +45,7 @@ var storeFormats = formats.Parts{
 	"offline-values": 1, "writers": 1, "votes": 1, "received": 1, "stores": 1,
 }
 
-// Config configures the services.
+// Config configures the features.
 type Config struct {
 	Publisher publisher.Config // Open sets InternalApps and Guests
 	Fanout    fanout.Config    // Open sets all but the limits
@@ -55,7 +55,7 @@ type Config struct {
 	Private   bool // only admitted nodes can join
 }
 
-// A Stack holds the services of one node.
+// A Stack holds the features of one node.
 type Stack struct {
 	Overlay *overlay.Node
 
@@ -74,7 +74,7 @@ type Stack struct {
 	Watches   *watch.Service
 }
 
-// Open creates the services and loads their persistent state, before n starts. It starts no
+// Open creates the features and loads their persistent state, before n starts. It starts no
 // goroutines, so a failure needs no cleanup. It returns the segments that the core starts with.
 func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments []catalog.Contents, err error) {
 	ctx = job.Deferrable(ctx) // Opening writes only stamps, and deletes what is obsolete.
@@ -131,7 +131,7 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 	return s, segments, err
 }
 
-// Start starts the services, after the node has started.
+// Start starts the features, after the node has started.
 func (s *Stack) Start() {
 	for _, service := range []interface{ Start() }{
 		s.Peers, s.Nodes, s.Gather, s.Endpoint, s.Watches, s.Fanout,
@@ -147,7 +147,7 @@ func (s *Stack) Start() {
 	}
 }
 
-// stop stops the services one by one, and waits for each. It is idempotent.
+// stop stops the features one by one, and waits for each. It is idempotent.
 func (s *Stack) stop() {
 	s.Endpoint.Stop()
 	for _, service := range []interface{ Stop() }{
@@ -180,7 +180,7 @@ func (s *Stack) Observe(ev env.Event) {
 	}
 }
 
-// neighborChanged tells the services that place data on neighbors about a change.
+// neighborChanged tells the features that place data on neighbors about a change.
 func (s *Stack) neighborChanged(ev *env.NeighborChanged) {
 	if ev.State == env.NeighborSuspected || ev.State == env.NeighborDead || ev.State == env.NeighborCutOff {
 		s.Fanout.NeighborFailed()

@@ -10,7 +10,7 @@ type Package struct {
 	// Path is the directory relative to the module root, and includes its subdirectories. "." is the
 	// root package alone. A final "*" matches any one directory.
 	Path string
-	// Layer is the layer in docs/architecture.md. A package may import only lower layers.
+	// Layer orders the packages. One may import only lower layers.
 	Layer int
 	// Kind determines whether the layer rules apply.
 	Kind PackageKind
@@ -32,7 +32,7 @@ const (
 // goroutines, locks, clocks or sockets.
 const TopPure = 6
 
-// layers encodes the diagram in docs/architecture.md. For why application messages have their own
+// layers refines the picture in docs/architecture.md. For why application messages have their own
 // package, see docs/adr/0041-directory-tree.md.
 var layers = []Package{
 	{Path: "protocol/idspace", Layer: 0},
