@@ -8591,7 +8591,7 @@ const file_wire_proto_rawDesc = "" +
 	"\n" +
 	"RULE_RELAY\x10\x06\x12\x0f\n" +
 	"\vRULE_FOLLOW\x10\a\x12\x0f\n" +
-	"\vRULE_CLIENT\x10\bB1Z/github.com/tapestry-dolr/tapestry/internal/wireb\x06proto3"
+	"\vRULE_CLIENT\x10\bB1Z/github.com/tapestry-dolr/tapestry/protocol/wireb\x06proto3"
 
 var (
 	file_wire_proto_rawDescOnce sync.Once
