@@ -155,6 +155,7 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 		cfg.TTL = math.MaxInt64
 	}
 	cfg.Origin.Named = named(append([]string{cfg.Hub}, cfg.Origins...))
+	cfg.Origin.LoopbackFile = filepath.Join(cfg.Cache.Dir, "loopback-names")
 	if g.Origin, err = origin.New(cfg.Origin); err != nil {
 		return nil, err
 	}

@@ -26,6 +26,8 @@ type Config struct {
 	// Named reports whether the operator has listed the host of a URL without a wildcard. It is
 	// required for the requests of remote clients.
 	Named func(*url.URL) bool
+	// LoopbackFile, if set, persists the names that lead to the loopback interface.
+	LoopbackFile string
 	// Offline makes every request fail with errOffline.
 	Offline bool
 	// Transport, if not nil, replaces the built-in transports and their TLS settings.
@@ -42,8 +44,8 @@ type Client struct {
 	tokens           lru.Cache[tokenKey, *tokenStore]
 	challenges       *lru.TTLMap[Repository, string] // the latest WWW-Authenticate value, if any
 	localTLS         *lru.TTLMap[string, struct{}]   // loopback registries that turned out to use TLS
-	loopback         lru.Cache[string, struct{}]     // names that were last dialed on the loopback interface
-	serial           atomic.Uint64                   // of the latest Freshness
+	loopback         *loopbackNames
+	serial           atomic.Uint64 // of the latest Freshness
 	health           health
 	warnings         LimitedLog
 }
@@ -70,8 +72,11 @@ func New(cfg Config) (*Client, error) {
 		tokens:          lru.MustNew[tokenKey, *tokenStore](maxTokens),
 		challenges:      lru.NewTTLMap[Repository, string](maxTokens, challengeTTL),
 		localTLS:        lru.NewTTLMap[string, struct{}](maxHosts, challengeTTL),
-		loopback:        lru.MustNew[string, struct{}](maxHosts),
 		health:          health{group: job.NewGroup(), hosts: lru.MustNew[string, *hostHealth](maxHosts)},
+	}
+	var err error
+	if c.loopback, err = loadLoopbackNames(cfg.LoopbackFile); err != nil {
+		return nil, err
 	}
 	for name, r := range cfg.Registries {
 		host, err := ParseHost(name)

@@ -54,7 +54,7 @@ func (c *Client) confines(u *url.URL, remote bool) bool {
 // CheckLoopback fails if u is known to be on the loopback interface, and the client must not reach
 // it there.
 func (c *Client) CheckLoopback(u *url.URL, remote bool) error {
-	if (IsLoopback(u.Host) || c.loopback.Contains(u.Hostname())) && c.confines(u, remote) {
+	if (IsLoopback(u.Host) || c.loopback.names.Contains(u.Hostname())) && c.confines(u, remote) {
 		return loopbackError(u.Host)
 	}
 	return nil
@@ -87,13 +87,12 @@ func (c *Client) confine(ctx context.Context, u *url.URL, remote bool) (context.
 		return ctx, c.CheckLoopback(u, remote)
 	}
 	return context.WithValue(ctx, dialCheckKey{}, func(a netip.Addr) error {
-		switch {
-		case !isLoopbackAddr(a):
-			c.loopback.Remove(u.Hostname())
-		case confined:
+		if confined && isLoopbackAddr(a) {
 			return loopbackError(u.Host)
-		default: // A remote client must not reuse this connection.
-			c.loopback.Add(u.Hostname(), struct{}{})
+		}
+		// A remote client must not reuse a connection to the loopback interface.
+		if err := c.loopback.set(u.Hostname(), isLoopbackAddr(a)); err != nil {
+			c.warnings.Warnw("cannot store the names of servers on the loopback interface", "error", err)
 		}
 		return nil
 	}), c.CheckLoopback(u, remote)

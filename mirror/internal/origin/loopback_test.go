@@ -7,7 +7,9 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"net/url"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -84,5 +86,28 @@ func TestLoopbackIsJudgedByAddress(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestLoopbackNamesSurviveRestart(t *testing.T) {
+	cfg := Config{Named: func(*url.URL) bool { return false }, LoopbackFile: filepath.Join(t.TempDir(), "names")}
+	start := func() *Client {
+		c, err := New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(c.Close)
+		c.defaultTransport.Proxy = nil
+		return c
+	}
+	for _, address := range []string{"127.0.0.1", "192.0.2.1", "::1"} {
+		a := netip.MustParseAddr(address)
+		ctx, err := start().confine(t.Context(), &url.URL{Scheme: "https", Host: "inner.example:5000"}, false)
+		if err == nil {
+			err = ctx.Value(dialCheckKey{}).(func(netip.Addr) error)(a)
+		}
+		if local := start().IsLocal("inner.example:5000/app"); err != nil || local != a.IsLoopback() {
+			t.Errorf("after dialing %s: local: %t, %v", a, local, err)
+		}
 	}
 }
