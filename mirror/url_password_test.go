@@ -83,6 +83,13 @@ func testPasswords(t *testing.T, forgets bool) {
 		{name: "one is marked", a: pythonIndex{"one", 401, true}, b: pythonIndex{"two", 401, true}, marked: []string{"a"}, steps: []step{
 			missing, {"b/files/own.whl", "one", 401}, {"a/simple/other/", "two", 401}, {"b/simple/own/", "two", 200},
 		}},
+		{name: "marked and public", a: asking, b: public, marked: []string{"b"}, shared: true, steps: []step{
+			{"b/simple/own/", "one", 200}, {"b/simple/other/", "one", 404}, {"b/simple/Own/", "one", 301}, own,
+		}},
+		{name: "public without a root first", a: asking, b: rootless, shared: true, steps: []step{{"b/simple/other/", "one", 404}, {"b/simple/own/", "one", 200}, own}},
+		{name: "marked and asking", a: asking, b: pythonIndex{"two", 401, true}, marked: []string{"a"}, steps: []step{own, {"b/files/own.whl", "one", 401}}},
+		{name: "marked and hiding", a: hiding, b: pythonIndex{"two", 401, true}, marked: []string{"a"}, steps: []step{own, {"b/files/own.whl", "one", 401}}},
+		{name: "marked, with a sign-in page", a: pythonIndex{"one", 302, false}, b: pythonIndex{"two", 401, true}, marked: []string{"a"}, steps: []step{own, {"b/files/own.whl", "one", 401}}},
 		{name: "a refusal claims nothing", a: asking, b: pythonIndex{"two", 404, false}, shared: true, steps: []step{{"b/simple/own/", "one", 404}, own}},
 		{name: "shared password stops pip", a: asking, b: asking, steps: []step{own, {"b/simple/own/", "one", 302}}},
 		{name: "shared and hidden by 404", a: asking, b: hiding, steps: []step{own, {"b/simple/own/", "one", 302}}},

@@ -141,28 +141,44 @@ func (u *request) explainRefusal(resp *http.Response) (_ bool, err error) {
 	return true, nil
 }
 
-// noteOwner records that the origin has accepted the client's password, if status shows that.
+// noteOwner records that the origin has accepted the client's password, if it has needed it.
 func (u *request) noteOwner(status int) {
 	if !MayBeForOther(u.Request.Request) || u.Proxied {
 		return
 	}
 	c, sent := u.cache, u.challenge
 	owner, isForOther := c.otherOwner(sent)
-	mayRefuse := status == http.StatusNotFound || status/100 == 3 // Some origins also refuse that way.
-	if isForOther || !(owner != "" || status/100 == 2 || status == http.StatusNotModified || (mayRefuse && u.hasAccepted())) {
+	if isForOther || (owner == "" && !u.neededPassword(status)) {
 		return
 	}
 	c.owners.Put(sent.password, sent.origin)
 	c.put(sent.password, responses.Response{Status: http.StatusOK, Body: []byte(sent.origin), Time: time.Now()}) // It also defers the eviction.
 }
 
-// hasAccepted reports whether an origin that has not responded with 401 has accepted the password.
-func (u *request) hasAccepted() bool {
+// neededPassword reports whether an origin that has responded with status has accepted the
+// password, and refuses clients without it. A public origin accepts any.
+func (u *request) neededPassword(status int) bool {
+	succeeded := status/100 == 2 || status == http.StatusNotModified
+	if !succeeded && status != http.StatusNotFound && status/100 != 3 {
+		return false
+	}
 	if refusal, _ := u.cache.challenged.Get(u.challenge); refusal.status == http.StatusUnauthorized {
 		return true
 	}
-	status := u.askRoot(u.whole).status
-	return status == http.StatusOK || (status == http.StatusNotFound && u.askRoot(u.withoutPassword().Header).status == http.StatusUnauthorized)
+	anonymous := u.withoutPassword().Header
+	if !succeeded { // Some origins also refuse that way.
+		root := u.askRoot(u.whole).status
+		if root != http.StatusOK && root != http.StatusNotFound {
+			return false
+		}
+		without := u.askRoot(anonymous)
+		return without.status == http.StatusUnauthorized || (root == http.StatusOK && (without.refuses() || without.location != ""))
+	}
+	if u.Method != http.MethodGet && u.Method != http.MethodHead {
+		return false
+	}
+	without := u.probe(u.Method, u.Target, anonymous)
+	return without.refuses() || (without.location != "" && without == u.askRoot(anonymous)) // a sign-in page
 }
 
 // isProjectPage reports whether the request is for a project of a Python index (PEP 503).
@@ -177,21 +193,31 @@ type answer struct {
 	location string
 }
 
+func (a answer) refuses() bool {
+	return a.status == http.StatusUnauthorized || a.status == http.StatusForbidden || a.status == http.StatusNotFound
+}
+
 func answerOf(resp *http.Response) answer {
 	location, _, _ := strings.Cut(resp.Header.Get("Location"), "?")
 	return answer{resp.StatusCode, location}
 }
 
 // askRoot requests the root of the index whose project the client wants. It returns the zero value
-// if there is none, or that fails. It outlasts the client, which may try again.
+// if there is none, or that fails.
 func (u *request) askRoot(header http.Header) answer {
 	if !u.isProjectPage() {
 		return answer{}
 	}
+	return u.probe(http.MethodGet, u.Target.ResolveReference(&url.URL{Path: "../"}), header)
+}
+
+// probe sends a request and discards the body of the response. It returns the zero value if that
+// fails. It outlasts the client, which may try again.
+func (u *request) probe(method string, target *url.URL, header http.Header) answer {
 	// A refusal takes no longer than that of the project, but a list of all projects may.
 	ctx, cancel := context.WithTimeout(u.cache.group.Context(), origin.MinWait+2*time.Since(u.arrived))
 	defer cancel()
-	q := &http.Request{Method: http.MethodGet, URL: u.Target.ResolveReference(&url.URL{Path: "../"}), Header: header}
+	q := &http.Request{Method: method, URL: target, Header: header}
 	resp, err := origin.Forwarder{Client: u.cache.Origin, Identified: true, Remote: u.Remote}.RoundTrip(q.WithContext(ctx))
 	if err != nil {
 		return answer{}
