@@ -24,7 +24,7 @@ type collection struct {
 	sensitive []folder.Skipped
 	excluded  map[string]bool
 
-	dirs  []string // those of the paths that are directories
+	dirs  []string // those of the paths that are directories with files
 	files []string // to hash
 	size  int64    // of files
 }
@@ -78,9 +78,10 @@ func (c *collection) fail(name string, err error) {
 // walk adds the entries at and below path to c. It hashes nothing.
 func (c *collection) walk(ctx context.Context, path string, scanner folder.Scanner) error {
 	nameOf := func(string) string { return path }
-	if info, err := os.Stat(path); err == nil && info.IsDir() {
+	info, err := os.Stat(path)
+	isDir := err == nil && info.IsDir()
+	if isDir {
 		nameOf = func(p string) string { return filepath.Join(path, p) }
-		c.dirs = append(c.dirs, nameOf("."))
 	}
 	found, skipped := len(c.files), len(c.skipped)
 	scanner.Visit = func(e folder.Entry) {
@@ -92,6 +93,9 @@ func (c *collection) walk(ctx context.Context, path string, scanner folder.Scann
 		}
 	}
 	l, err := scanner.Scan(ctx, path)
+	if isDir && len(c.files) > found {
+		c.dirs = append(c.dirs, nameOf("."))
+	}
 	for _, e := range l.Skipped {
 		c.skipped = append(c.skipped, control.Skipped{Path: nameOf(e.Path), Reason: e.Reason})
 		c.excluded[nameOf(e.Path)] = strings.HasPrefix(e.Reason, "excluded by")

@@ -32,15 +32,10 @@ func (s *Service) publishPaths(ctx context.Context, q control.PublishRequest, mo
 	old := listing(displaced(known, q.Paths, items))
 	// This runs after the lock is released, and also if none of the paths exists any more.
 	defer s.reconcile(ctx, distinctGUIDs(old))
-	for _, dir := range found.dirs {
-		if err == nil {
-			err = s.store.roots.Put(ctx, dirKey(dir), nil)
-		}
-	}
 	if err != nil {
 		return control.PublishReply{}, err
 	}
-	reply, err := s.publishItems(ctx, items, known)
+	reply, err := s.publishItems(ctx, items, known, found.dirs...)
 	if err != nil {
 		return reply, err
 	}
@@ -86,8 +81,9 @@ func (s *Service) publishLater(ctx context.Context, guids []tapestry.GUID) error
 	return nil
 }
 
-// publishItems publishes files that have been hashed. known lists the files published before.
-func (s *Service) publishItems(ctx context.Context, items []content.Item, known listing) (control.PublishReply, error) {
+// publishItems publishes files that have been hashed. known lists the files published before,
+// and dirs the directories that are published as a whole.
+func (s *Service) publishItems(ctx context.Context, items []content.Item, known listing, dirs ...string) (control.PublishReply, error) {
 	if s.node.Status().Draining { // fail early: a failed publish would drop the records of already published files
 		return control.PublishReply{}, fmt.Errorf("publish: %w", tapestry.ErrDraining)
 	}
@@ -96,6 +92,11 @@ func (s *Service) publishItems(ctx context.Context, items []content.Item, known 
 		return control.PublishReply{}, err
 	}
 	defer s.unlockFiles()
+	for _, dir := range dirs { // under the lock, because pruneRoots would find them empty
+		if err := s.store.roots.Put(ctx, dirKey(dir), nil); err != nil {
+			return control.PublishReply{}, err
+		}
+	}
 	if err := s.store.write(ctx, items); err != nil {
 		return control.PublishReply{}, err
 	}

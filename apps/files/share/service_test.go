@@ -180,3 +180,31 @@ func TestRestartAfterInterruptedPublish(t *testing.T) {
 		})
 	}
 }
+
+func TestDirectoryRecordGoesWithItsLastFile(t *testing.T) {
+	f := newFileFixture(t)
+	dir, other, empty := t.TempDir(), t.TempDir(), t.TempDir()
+	f.must(os.Mkdir(filepath.Join(dir, "sub"), 0o700))
+	files := []control.Object{
+		{GUID: guidOf("one"), Path: filepath.Join(dir, "a")},
+		{GUID: guidOf("two"), Path: filepath.Join(dir, "sub", "b")},
+	}
+	f.must(os.WriteFile(files[0].Path, []byte("one"), 0o600))
+	f.must(os.WriteFile(files[1].Path, []byte("two"), 0o600))
+	f.must(os.WriteFile(filepath.Join(other, "copy"), []byte("two"), 0o600))
+	_, err := f.s.Publish(t.Context(), control.PublishRequest{Paths: []string{dir, other, empty}})
+	f.must(err)
+	want := func(dir string, recorded bool) {
+		t.Helper()
+		if has, err := f.s.store.roots.Has(t.Context(), dirKey(dir)); has != recorded || err != nil {
+			t.Errorf("%s: recorded: %t, %v", dir, has, err)
+		}
+	}
+	want(empty, false)
+	for i := range files {
+		_, err := f.s.Unpublish(t.Context(), control.UnpublishRequest{Files: files[i : i+1]})
+		f.must(err)
+		want(dir, i == 0)
+		want(other, true)
+	}
+}

@@ -4,7 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"path/filepath"
 	"slices"
+
+	"github.com/ipfs/go-datastore"
+	"github.com/ipfs/go-datastore/query"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/apps/control"
@@ -112,11 +116,44 @@ func (s *Service) withdraw(ctx context.Context, q control.UnpublishRequest) (con
 	for some := range slices.Chunk(done, fileBatch) {
 		s.drop(some)
 	}
+	if err := s.pruneRoots(ctx); err != nil {
+		s.cfg.Log.Warn("could not delete the records of withdrawn directories", "error", err)
+	}
 	reply.GUIDs = append(reply.GUIDs, done...)
 	if err != nil && len(reply.GUIDs)+len(reply.Kept) == 0 {
 		return reply, err
 	}
 	return reply, nil
+}
+
+// pruneRoots deletes the records of the published directories that have no file in the index. The
+// caller holds the files lock.
+func (s *Service) pruneRoots(ctx context.Context) error {
+	if s.node.State() > tapestry.StateActive { // See rollBack.
+		return nil
+	}
+	unused := map[datastore.Key]bool{}
+	for entry, err := range datastore.QueryIter(ctx, s.store.roots, query.Query{KeysOnly: true}) {
+		if err != nil {
+			return err
+		}
+		unused[datastore.NewKey(entry.Key)] = true
+	}
+	seen := map[string]bool{}
+	s.index.Count(func(name string) bool { // Unlike Items, it neither copies nor sorts.
+		for dir := name; len(unused) > 0 && !seen[filepath.Dir(dir)]; {
+			dir = filepath.Dir(dir)
+			seen[dir] = true
+			delete(unused, dirKey(dir))
+		}
+		return false
+	})
+	for key := range unused { // unordered: the records are independent
+		if err := s.store.roots.Delete(ctx, key); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // completeWithdrawals moves the objects that the node no longer publishes from failed to done. It
