@@ -29,7 +29,8 @@ changed or missing. Publishing is idempotent.
 
 Unreadable files are reported and skipped. Symbolic links inside directories and daemon state
 directories are skipped too. If entries may hold secrets, they are listed as by "tapestry share",
-and nothing changes. Name them with --exclude or --include, each time.
+and nothing changes. Name them with --exclude or --include, each time. Only a file that is
+served already and has not changed is not searched for an invitation again.
 
 --from and --app publish another local application's objects. The list may have sha256sum
 output, blank lines and # comments. IPFS clients find the objects of "--app providers"; for

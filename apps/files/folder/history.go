@@ -68,10 +68,14 @@ func (h history) recurrence(entries []*Entry) (files, recurring int) {
 }
 
 // sharesAny reports whether a non-empty file of h recurs in entries, or a link or non-empty file of
-// entries takes the place of something in h. Directories, empty files and incidental names prove
-// no relation.
+// entries takes the place of something in h. Directories, empty files and boilerplate prove no
+// relation, and a hidden file does only with the same path and content.
 func (h history) sharesAny(entries []*Entry) bool {
-	entries = slices.DeleteFunc(slices.Clone(entries), func(e *Entry) bool { return isIncidental(e.Path) })
+	entries = slices.DeleteFunc(slices.Clone(entries), func(e *Entry) bool {
+		former, _ := h.at(e.Path)
+		isUnchanged := e.hasData() && slices.ContainsFunc(former, func(f Entry) bool { return f.SHA256 == e.SHA256 })
+		return isBoilerplate(e.Path) || (isHidden(e.Path) && !isUnchanged)
+	})
 	wasFile := func(p string) bool {
 		former, _ := h.at(p)
 		return len(former) > 0
@@ -86,10 +90,19 @@ func (h history) sharesAny(entries []*Entry) bool {
 	return recurring > 0
 }
 
-// isIncidental reports whether unrelated folders often have the path p.
-func isIncidental(p string) bool {
+// boilerplate is the names of files that unrelated folders often have with the same content. The
+// last two are Git's objects for an empty file and an empty directory.
+var boilerplate = []string{
+	".gitignore", ".ds_store", "thumbs.db", "desktop.ini",
+	"9de29bb2d1d6434b8b29ae775ad8c2e48c5391", "825dc642cb6eb9a060e54bf8d69288fbee4904",
+}
+
+// isBoilerplate reports whether p has such a name, or is in .git but is no object.
+func isBoilerplate(p string) bool {
 	_, name := split(p)
-	return isHidden(p) || strings.EqualFold(name, "Thumbs.db") || strings.EqualFold(name, "desktop.ini")
+	_, below, inGit := strings.Cut("/"+p, "/.git/")
+	isObject := strings.HasPrefix(below, "objects/") && !strings.HasPrefix(below, "objects/info/")
+	return (inGit && !isObject) || slices.Contains(boilerplate, strings.ToLower(name))
 }
 
 // without splits off the entries at or below the excluded paths. Their parent directories stay.

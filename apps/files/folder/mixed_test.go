@@ -143,6 +143,8 @@ func TestRandomFoldersInOneDirectory(t *testing.T) {
 
 func TestUpdateToUnrelatedVersionNeedsDelete(t *testing.T) {
 	photos := []string{"d/1", "one", "d/2", "two", ".keep", "", ".DS_Store", "a", ".git/HEAD", "b", "d/Thumbs.db", "c", "Desktop.ini", "d"}
+	gitFiles := []string{".gitignore", "e", ".git/objects/info/packs", "f", ".git/objects/e6/9de29bb2d1d6434b8b29ae775ad8c2e48c5391", "g"}
+	photos = append(append(photos, gitFiles...), ".config/a", "h", ".git/objects/ab/cd", "i")
 	for name, c := range map[string]struct {
 		next    []string
 		related bool
@@ -153,6 +155,11 @@ func TestUpdateToUnrelatedVersionNeedsDelete(t *testing.T) {
 		"same empty file":    {next: []string{"text", "3", ".keep", ""}},
 		"incidental paths":   {next: []string{"text", "3", ".DS_Store", "w", ".git/HEAD", "x", "d/Thumbs.db", "y", "Desktop.ini", "z"}},
 		"incidental content": {next: []string{"text", "3", ".DS_Store", "a", ".git/HEAD", "b", "d/Thumbs.db", "c", "Desktop.ini", "d"}},
+		"Git's boilerplate":  {next: gitFiles},
+		"hidden path":        {next: []string{".config/a", "new"}},
+		"hidden content":     {next: []string{".config/b", "h"}},
+		"hidden file":        {[]string{".config/a", "h"}, true},
+		"Git object":         {[]string{".git/objects/ab/cd", "i"}, true},
 		"one path recurs":    {[]string{"d/1", "new"}, true},
 		"a new type":         {[]string{"d", "->e", "e/1", "new"}, true},
 		"one content recurs": {[]string{"renamed", "one"}, true},

@@ -69,8 +69,7 @@ func (rec *recorder) selectHistory(selected *selection) (h, excluded history, dr
 	h, excluded = h.without(selected.excludes)
 	// An update says that the version belongs to a folder in the directory, but not to which.
 	unambiguous := rec.update && !r.Mixed && !dropped
-	onlyHidden := !slices.ContainsFunc(h, func(e Entry) bool { return e.hasData() && !isIncidental(e.Path) })
-	rec.unrelated = !same && !(onlyHidden && h.resembles(selected.entries)) && !h.sharesAny(selected.entries) && !excluded.sharesAny(selected.excluded)
+	rec.unrelated = !same && !h.sharesAny(selected.entries) && !excluded.sharesAny(selected.excluded)
 	sameFolder := same || unambiguous || h.resembles(selected.entries)
 	if sameFolder || (rec.update && rec.overlapsOnly(h, selected.entries)) {
 		return h, excluded, dropped

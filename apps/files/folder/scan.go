@@ -87,15 +87,18 @@ func (c Scanner) Scan(ctx context.Context, dir string) (Listing, error) {
 	s.absolute = slices.DeleteFunc(slices.Clone(patterns), func(p pattern) bool { return !isRooted(p.text) || !strings.Contains(p.literal, "/") })
 	s.Entries = slices.Grow(s.Entries, c.Expected)
 	s.known = slices.Grow(s.known, c.Expected)
-	if !info.IsDir() && c.Visit != nil {
-		s.name = filepath.Base(filepath.Dir(top))
+	isFile := !info.IsDir() && c.Visit != nil
+	for _, p := range []string{dir, top} {
+		if isFile {
+			p = filepath.Dir(p)
+		}
+		if name := filepath.Base(p); isHidden(name) && !include.Covers(".") && !include.Covers(name) {
+			s.name = path.Join(s.name, name)
+		}
+	}
+	if isFile {
 		err = s.add(ctx, position{path: filepath.Base(dir), osPath: top}, fs.FileInfoToDirEntry(info))
 		return s.Listing, err
-	}
-	for _, name := range []string{filepath.Base(dir), filepath.Base(top)} {
-		if isHidden(name) && !include.Covers(".") && !include.Covers(name) {
-			s.name = name
-		}
 	}
 	children, err := os.ReadDir(top)
 	if err == nil && !s.isSensitive(position{path: ".", osPath: top}, info) {
@@ -109,7 +112,7 @@ type scan struct {
 	Scanner
 	Listing
 	top      string
-	name     string // of the directory that has the entries, if it counts for the screen
+	name     string // of the directory that has the entries, as given and as resolved, if it counts for the screen
 	patterns Patterns
 	include  Patterns
 	absolute Patterns // those that may be paths of this host, behind a link
@@ -228,6 +231,8 @@ func (s *scan) isSensitive(at position, info fs.FileInfo) bool {
 	target := at.path
 	if len(at.via) > 0 {
 		target, _ = relative(s.top, at.osPath)
+	} else if at.osPath == s.top && !info.IsDir() {
+		target = filepath.Base(s.top)
 	}
 	reason := s.Screen.Reason(at.osPath, info, path.Join(s.name, at.path), filepath.ToSlash(target))
 	if reason == "" || s.include.Covers(at.path) {

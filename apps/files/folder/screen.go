@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -61,7 +60,7 @@ func (s *Screen) Reason(osPath string, info fs.FileInfo, paths ...string) string
 		return "an environment file"
 	case info.Mode()&fileAccess == 0 && slices.ContainsFunc(paths, isHidden):
 		return "hidden, and only its owner may read it"
-	case slices.ContainsFunc(paths, func(p string) bool { return filepath.Base(p) == ".ssh" }): // also without modes
+	case slices.ContainsFunc(paths, func(p string) bool { return strings.Contains("/"+p+"/", "/.ssh/") }): // also without modes
 		return "a directory of SSH keys"
 	}
 	return ""
