@@ -41,11 +41,15 @@ restriction, and also works while the daemon is stopped.`,
 			}
 			return nil
 		},
-		RunE: c.withClient(reloadTimeout, func(cmd *cobra.Command, client *control.Client, _ []string) error {
-			a, err := client.Reload(cmd.Context(), q)
-			if q.ConfirmAccess && control.CodeOf(err) == control.NoDaemon {
-				return c.dropRestriction(cmd, q.Restriction, err)
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if dir := c.stoppedState(cmd); q.ConfirmAccess && dir != "" {
+				return c.dropRestriction(dir, q.Restriction)
 			}
+			client, err := c.client(cmd, reloadTimeout)
+			if err != nil {
+				return err
+			}
+			a, err := client.Reload(cmd.Context(), q)
 			if err != nil && c.configErr != nil {
 				return config.Usage(err)
 			}
@@ -63,23 +67,24 @@ restriction, and also works while the daemon is stopped.`,
 				termui.OptionalRow(w, "restart for", termui.Lines(a.Restart))
 				termui.OptionalRow(w, "removal confirmed", termui.Lines(a.Confirmed))
 			}), err)
-		}),
+		},
 	}
 	cmd.Flags().BoolVar(&q.ConfirmAccess, "confirm-access", false, "drop the named restriction of the last run; without a name, a running daemon drops all that its settings lack")
 	return cmd
 }
 
-// dropRestriction confirms the removal of a restriction while the daemon is stopped. It returns
-// noDaemon if none has run in the state directory.
-func (c *cli) dropRestriction(cmd *cobra.Command, name string, noDaemon error) error {
+// stoppedState returns the selected state directory if a daemon has run there, and none runs now.
+// The settings need not be valid, because the daemon's flags may complete them.
+func (c *cli) stoppedState(cmd *cobra.Command) string {
 	cfg, err := c.loadConfig(cmd)
-	if err != nil {
-		return err
+	if err != nil || !state.IsDir(cfg.State) || !noDaemonAt(selectSocket(cfg, defaultState(), serviceState)) {
+		return ""
 	}
-	if !state.IsDir(cfg.State) {
-		return noDaemon
-	}
-	if err := state.DropRestriction(cfg.State, name); err != nil {
+	return cfg.State
+}
+
+func (c *cli) dropRestriction(dir, name string) error {
+	if err := state.DropRestriction(dir, name); err != nil {
 		return err
 	}
 	reply := control.ReloadReply{Restart: []string{}, Confirmed: []string{name}}
