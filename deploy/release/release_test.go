@@ -47,8 +47,8 @@ func TestPackageIsReproducibleAndSelfContained(t *testing.T) {
 	}
 	if s, err := os.Stat(filepath.Join(root, "usr/bin/tapestry")); err != nil {
 		t.Error(err)
-	} else if s.Size() > 57_000_000 {
-		t.Errorf("the binary has %d bytes, want at most 57 MB", s.Size())
+	} else if s.Size() > 55_000_000 {
+		t.Errorf("the binary has %d bytes, want at most 55 MB", s.Size())
 	} else {
 		t.Logf("the binary has %d bytes", s.Size())
 	}
