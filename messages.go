@@ -69,6 +69,8 @@ func OnlyZone(label string) SendOption {
 // In about a quarter of calls, more than one server receives the message. Each receives it once,
 // unless no reply arrives within 1.5 s and the message is resent. The [Delivery] does not include
 // the server's addresses. Raced cannot be combined with a zone option.
+//
+// The message has no single recipient, so the members on its routes can read it and its reply.
 func Raced() SendOption { return func(s *sendOptions) { s.raced = true } }
 
 // RouteToObject sends payload to the nearest working server of the object g of app, and returns the
@@ -87,6 +89,9 @@ func Raced() SendOption { return func(s *sendOptions) { s.raced = true } }
 //
 // An error from the handler is returned as a [HandlerError], together with a Delivery that
 // identifies the server.
+//
+// Only this node and the server can read the payload and the reply, unless the message is raced or
+// this node trusts all members ([WithTrustedMembers]). Any member can publish g and so be a server.
 func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []byte, opts ...SendOption) (Delivery, error) {
 	const op = "route to object"
 	var s sendOptions
@@ -111,6 +116,10 @@ func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []b
 // RouteToNode sends payload to the node id, and returns the reply of its [Handler] for app. If no
 // such node exists, exact determines whether the call fails or the node responsible for id receives
 // the message. The message is delivered at most once. Canceling works as for [Node.RouteToObject].
+//
+// With [Exactly], only the two nodes can read the payload and the reply, unless this one trusts all
+// members. The first message to a node may take another round trip, to get its key. With
+// [Surrogate], the members on the route can read both.
 func (n *Node) RouteToNode(ctx context.Context, id ID, app AppID, payload []byte, exact Exact) (Delivery, error) {
 	if exact == Exactly {
 		return n.send(ctx, func() (overlay.Delivery, error) { return overlayOf(n).SendTo(ctx, id, string(app), payload) })
@@ -124,7 +133,8 @@ func (n *Node) RouteToNode(ctx context.Context, id ID, app AppID, payload []byte
 // doubling intervals. Each attempt goes to the current root, so the message may be handled more
 // than once, on one node or on several. Use Query for idempotent requests, or for messages that the
 // application deduplicates. A node on the way may handle it instead; see [Intercept].
-// Canceling works as for [Node.RouteToObject].
+// Canceling works as for [Node.RouteToObject]. The members on the route can read the payload and
+// the reply.
 func (n *Node) Query(ctx context.Context, key ID, app AppID, payload []byte) (Delivery, error) {
 	return n.send(ctx, func() (overlay.Delivery, error) { return overlayOf(n).Query(ctx, key, string(app), payload) })
 }
@@ -187,8 +197,9 @@ type HandlerFunc func(ctx context.Context, m Message) ([]byte, error)
 func (f HandlerFunc) Deliver(ctx context.Context, m Message) ([]byte, error) { return f(ctx, m) }
 
 // A Forwarder is a [Handler] that also sees its application's messages as they pass through the
-// node (the forward upcall of the Common API for structured overlays). Message.From is not
-// authenticated at this point.
+// node (the forward upcall of the Common API for structured overlays). Among members that
+// are not trusted, it gets no payload of RouteToObject, unless that is raced, or of an exact
+// RouteToNode.
 type Forwarder interface {
 	// Forward decides about a message. It is called neither at the sender nor at the destination.
 	//
@@ -224,8 +235,11 @@ type StreamHandler interface {
 
 // A Message is the input to a [Handler].
 type Message struct {
-	From          ID   // the sender
-	Authenticated bool // the sender signed the message; otherwise From could be forged
+	// From is the sender. Unless this node trusts all members, it is verified or zero. It is zero if
+	// the sender has not proved itself, as a trusting one may not, and in most calls of Forward.
+	From ID
+	// Authenticated means that this node has verified From.
+	Authenticated bool
 	App           AppID
 	GUID          GUID // the destination object, or zero if the message was sent to a node
 	Key           ID   // the ID that the message was routed to; for a multicast, the prefix padded with zeros
@@ -248,20 +262,20 @@ type Message struct {
 // publish objects without a handler, but messages to them then fail with [ErrNoHandler]. AppIDs
 // that begin with "/tapestry/" are reserved.
 func (n *Node) Handle(app AppID, h Handler) {
-	overlayOf(n).Handle(string(app), upcalls(h))
+	overlayOf(n).Handle(string(app), n.upcalls(h))
 }
 
 // upcalls converts h to the callbacks of package overlay.
-func upcalls(h Handler) overlay.Handler {
+func (n *Node) upcalls(h Handler) overlay.Handler {
 	if h == nil {
 		return overlay.Handler{}
 	}
 	to := overlay.Handler{Deliver: func(ctx context.Context, in overlay.Inbound) ([]byte, error) {
-		return h.Deliver(overlay.WithSpan(ctx, in.Span), messageOf(in))
+		return h.Deliver(overlay.WithSpan(ctx, in.Span), n.messageOf(in))
 	}}
 	if f, ok := h.(Forwarder); ok {
 		to.Forward = func(in overlay.Inbound) env.Transit {
-			switch f.Forward(context.Background(), messageOf(in)) {
+			switch f.Forward(context.Background(), n.messageOf(in)) {
 			case Pass:
 				return env.Pass
 			case Intercept:
@@ -276,7 +290,10 @@ func upcalls(h Handler) overlay.Handler {
 	return to
 }
 
-func messageOf(in overlay.Inbound) Message {
+func (n *Node) messageOf(in overlay.Inbound) Message {
+	if !in.Authenticated && !overlayOf(n).Trusting {
+		in.From = ID{}
+	}
 	return Message{
 		From: in.From, Authenticated: in.Authenticated, App: AppID(in.App),
 		GUID: in.GUID, Key: in.Key, Multicast: in.Multicast, Payload: in.Payload, ID: in.ID, EnRoute: in.EnRoute, Missed: in.Missed,

@@ -1,7 +1,6 @@
 package tapestry_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -22,36 +21,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
-
-func TestMessageIsAuthenticatedOnlyIfSigned(t *testing.T) {
-	t.Parallel()
-	for _, signed := range []string{"signed", "unsigned"} {
-		synctest.Test(t, func(t *testing.T) {
-			var opts []tapestry.Option
-			if signed == "signed" {
-				opts = append(opts, tapestry.WithSignedMessages())
-			}
-			nodes, g := nodetest.Settled(t, 2, opts...), tapestry.GUIDFromBytes([]byte("object"))
-			all := nodetest.Echoes(nodes)
-			if err := nodes[0].PublishObject(t.Context(), g, app); err != nil {
-				t.Fatal(err)
-			}
-			if _, err := nodes[1].RouteToObject(t.Context(), g, app, []byte("hello")); err != nil {
-				t.Fatal(err)
-			}
-			m := all[0].Last()
-			if _, err := nodes[1].RouteToObject(t.Context(), g, app, []byte("hello"), tapestry.Raced()); err != nil {
-				t.Fatal(err)
-			}
-			if raced := all[0].Last(); raced.Authenticated != m.Authenticated || raced.From != m.From {
-				t.Errorf("%s, raced: %+v", signed, raced)
-			}
-			if m.From != nodes[1].ID() || m.Authenticated != (signed == "signed") || m.GUID != g || m.App != app || !bytes.Equal(m.Payload, []byte("hello")) {
-				t.Errorf("%s: %+v", signed, m)
-			}
-		})
-	}
-}
 
 // If the root of a key stops while it handles a query, the query is retried and the new root
 // replies.

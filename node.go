@@ -82,7 +82,7 @@ func newNode(h host.Host, s settings) (*Node, error) {
 	maps.Copy(s.validator, s.validators)
 	o := overlay.New(overlay.Config{
 		Host: nodehost.New(h, s.network), Network: s.network, Zone: s.zone, Roots: s.roots, Acks: s.acks,
-		Store: s.store, Signed: s.signed, NoJoinWait: s.noJoinWait, Standalone: s.standalone, Spans: s.spans,
+		Store: s.store, Signed: s.signed, Trusting: s.trusting, NoJoinWait: s.noJoinWait, Standalone: s.standalone, Spans: s.spans,
 	})
 	services, segments, err := stack.Open(context.Background(), o, stack.Config{
 		Publisher: publisher.Config{MaxServed: s.limits.WithDefaults().Served, Separate: s.separate, ProvideTTL: s.provideTTL},
@@ -102,7 +102,7 @@ func newNode(h host.Host, s settings) (*Node, error) {
 		Tamper: s.tamper, RoutedOnly: s.tracer != nil || s.tamper != nil,
 		Observe: services.Observe, MayPublish: services.Publisher.MayPublish,
 		Node: node.Config{
-			Links: links.Config{Cap: s.maxLinks}, Pointers: s.limits, Trusting: s.trusting,
+			Links: links.Config{Cap: s.maxLinks}, Pointers: s.limits,
 			Publish: publish.Config{FromLastRun: services.Publisher.AwaitingReplay()}, Segments: segments,
 		},
 	})

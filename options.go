@@ -171,7 +171,8 @@ func networkOfPrefix(prefix string) string {
 // up to a quarter of the members being malicious and colluding, so it verifies replies that could
 // do harm. For example, before it reports an object absent, it queries the responsible nodes
 // directly, over new connections if necessary. If all members are honest, this verification only
-// adds latency.
+// adds latency. A trusting node also does not encrypt its messages from the members that forward
+// them, and believes Message.From.
 //
 // If all neighbors are also within 10 ms, a lookup queries one root first and the others only if
 // necessary, which saves CPU time. Use [All] or [Fresh] to have all roots queried.
@@ -228,8 +229,9 @@ func WithRoots(roots, acks int) Option {
 	}
 }
 
-// WithSignedMessages makes the node sign every message that it sends, so that receivers can trust
-// Message.From. Each message then costs one signature and one verification.
+// WithSignedMessages makes the node sign every message that it sends, so that receivers can verify
+// Message.From even though this node trusts all members. Each message then costs one signature and
+// one verification. A node that does not trust them proves its identity without this option.
 func WithSignedMessages() Option {
 	return func(s *settings) error {
 		s.signed = true

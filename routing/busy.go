@@ -49,7 +49,7 @@ func (r *Router) onBusyAck(e env.Env, t *transit) {
 	switch {
 	case !e.Now().Before(t.deadline):
 		drop(e, "deadline", t.from)
-	case hop.Rule == wire.Rule_RULE_SLOT || hop.Rule == wire.Rule_RULE_BACKUP:
+	case !t.direct && (hop.Rule == wire.Rule_RULE_SLOT || hop.Rule == wire.Rule_RULE_BACKUP):
 		r.send(e, t, hop)
 	default:
 		refused := t.in.Copy()

@@ -29,6 +29,9 @@ func (r *Router) needsLivenessProbe(e env.Env, t *transit, to idspace.ID) bool {
 	if t.msg.BodyKind != wire.BodyKind_BODY_MESSAGE || t.msg.Reply || !t.msg.Exact {
 		return false
 	}
+	if t.direct && e.Conn(to).State != env.Open {
+		return true
+	}
 	return (wire.ID(t.msg.Key) == to && r.links.Doubtful(to, e.Now())) || r.links.UnheardSinceAlarm(to, e.Now())
 }
 
@@ -51,9 +54,12 @@ func (r *Router) OnVerdict(e env.Env, v *env.Verdict) {
 			continue
 		}
 		r.charges.add(k.owner, -1)
-		if v.Alive {
+		switch {
+		case v.Alive:
 			r.transmit(e, k.transit, k.hop)
-		} else {
+		case k.direct:
+			r.refuse(e, k.msg, k.from, wire.Refusal_REFUSAL_NO_ROUTE)
+		default:
 			if !slices.Contains(k.tried, v.Peer) {
 				k.tried = append(k.tried, v.Peer)
 			}

@@ -38,6 +38,14 @@ func (r *Router) RouteVia(e env.Env, m *wire.Routed, first idspace.ID) {
 	r.forward(e, decision{out: m, from: r.tables.Self, hop: hop, note: r.hops.newHopNote(m, hop), dial: dial})
 }
 
+// RouteDirect originates a request that no node but its destination, m.Key, may see. It is lost if
+// that node fails a probe, which dials it if there is no link.
+func (r *Router) RouteDirect(e env.Env, m *wire.Routed) {
+	r.initRequest(m)
+	hop := surrogate.Hop{To: wire.ID(m.Key), Rule: wire.Rule_RULE_NONE}
+	r.forward(e, decision{out: m, from: r.tables.Self, hop: hop, note: r.hops.newHopNote(m, hop), direct: true})
+}
+
 // initRequest sets the hop limit and the default deadline of a new request.
 func (r *Router) initRequest(m *wire.Routed) {
 	m.HopsLeft = wire.MaxHops
@@ -122,6 +130,7 @@ type decision struct {
 	soon        bool          // this node will be the root once it is a member
 	needsUpcall bool          // the upcall has not been called for this request yet
 	dial        time.Duration // if nonzero, dial the next hop with this timeout
+	direct      bool          // see RouteDirect
 }
 
 // decide chooses the next hop of a request and calls its upcall. It then completes, refuses or

@@ -23,6 +23,7 @@ type transit struct {
 	deadline    mono.Time
 	awaited     mono.Time     // when joining nodes stop waiting for the reply; 0 if none waits
 	via         idspace.ID    // the first hop, if the caller chose it (RouteVia)
+	direct      bool          // via is the only hop allowed (RouteDirect)
 	needsUpcall bool          // the upcall has not been called for this request yet
 	dial        time.Duration // if nonzero, the next transmission dials with this timeout
 	app         string        // for a reply that originates here: the application of its request
@@ -59,7 +60,7 @@ func (r *Router) forward(e env.Env, p decision) {
 	out.HopsLeft--
 	t := &transit{
 		msg: out, in: p.in, note: p.note, since: e.Now(), from: p.from, owner: p.from, deadline: r.cfg.deadline(e, p.out),
-		needsUpcall: p.needsUpcall, dial: p.dial,
+		needsUpcall: p.needsUpcall, dial: p.dial, direct: p.direct,
 	}
 	if t.in == nil {
 		t.in = p.out
@@ -208,6 +209,10 @@ func (r *Router) reroute(e env.Env, t *transit) {
 		}
 	case t.msg.Reply:
 		r.sendReply(e, t)
+	case t.direct && len(t.tried) > 0:
+		r.parked.add(e, t)
+	case t.direct:
+		r.probeBeforeSend(e, t, surrogate.Hop{To: t.via})
 	default:
 		r.sendRequest(e, t)
 	}

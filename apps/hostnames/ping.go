@@ -14,7 +14,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/apps/control"
-	"github.com/tapestry-dolr/tapestry/internal/feature/peers"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/nat"
@@ -61,7 +60,7 @@ func Ping(ctx context.Context, n *tapestry.Node, q control.PingRequest) (control
 	if err != nil {
 		return control.PingReply{}, err
 	}
-	target, err := peers.ParseRecord(routed.Reply)
+	target, err := overlay.ParsePeerRecord(routed.Reply)
 	if err != nil || tapestry.NodeIDFromPeer(target.ID) != q.ID {
 		return control.PingReply{}, fmt.Errorf("the response is not signed by %s", q.ID)
 	}

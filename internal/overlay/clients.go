@@ -79,6 +79,12 @@ func (n *Node) sendExact(ctx context.Context, req *env.SendRequest) (Delivery, e
 	ctx, cancel := WithDefaultTimeout(ctx)
 	defer cancel()
 	req.Exact = true
+	n.protect(ctx, req)
+	if req.Private && checkMessage(op, req) == nil { // Send reports a bad message.
+		if err := n.meet(ctx, req.Key); err != nil {
+			return Delivery{}, err
+		}
+	}
 	req.Routers = n.P2P.RoutersOf(req.Key)
 	d, err := n.Send(ctx, op, req)
 	if !errors.Is(err, ErrNoRoute) {

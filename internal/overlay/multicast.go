@@ -71,7 +71,7 @@ func (n *Node) multicast(ctx context.Context, op string, to Prefix, app string, 
 	out, err := n.Do(ctx, op, idspace.ID{}, func(c env.Call, until mono.Time) env.Local {
 		return &env.MulticastRequest{
 			Call: c, Prefix: to.ID, Digits: to.Digits, App: app, Payload: payload,
-			Signed: n.Signed, Question: op == "gather", Deadline: until,
+			Signed: n.Signed || n.protects(ctx, app), Question: op == "gather", Deadline: until,
 		}
 	})
 	if err != nil {

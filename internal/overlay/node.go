@@ -44,6 +44,7 @@ type Config struct {
 	Acks       int                  // roots that must acknowledge a write
 	Store      datastore.Batching   // nil disables persistence
 	Signed     bool                 // sign all messages
+	Trusting   bool                 // no member is malicious
 	NoJoinWait bool                 // fail calls during a join, instead of waiting for it
 	Standalone bool                 // Bootstrap waits for no other node; see recovery.Request.Standalone
 	Spans      trace.TracerProvider // nil selects the global provider
@@ -96,6 +97,7 @@ func (n *Node) Start(cfg p2p.Config) (err error) {
 	cfg.Store = n.Store
 	cfg.Node.Roots = n.Roots
 	cfg.Node.Acks = n.Acks
+	cfg.Node.Trusting = n.Trusting
 	observe := cfg.Observe
 	cfg.Observe = func(ev env.Event) {
 		if observe != nil {

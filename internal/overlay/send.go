@@ -135,7 +135,7 @@ func replyGrace(ctx context.Context, req *env.SendRequest) time.Duration {
 // exchange is like Do for a message. If mayStream is set, it first tries the message stream to the
 // chosen server. ctx must have a deadline.
 func (n *Node) exchange(ctx context.Context, op string, req *env.SendRequest, mayStream bool) (*env.Outcome, error) {
-	req.Signed = n.Signed
+	n.protect(ctx, req)
 	s := n.StartSpan(ctx, op, req.Key)
 	if s.IsRecording() {
 		req.Span = packSpan(s.SpanContext())

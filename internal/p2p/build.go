@@ -39,6 +39,7 @@ func New(h nodehost.Host, cfg Config) (*Node, error) {
 		}
 		c.Absence = absence.Config{Saved: n.SavedNeighbors.OfLastRun(), Stale: n.SavedNeighbors.Stale(), Standing: n.Recovery.Standing}
 		c.Messages.Stops = n.Apps.hasForward
+		c.Messages.Sealer = n.sealer
 		if c.Messages.Inbound == 0 {
 			c.Messages.Inbound = n.cfg.Handlers // The core divides this capacity among the neighbors.
 		}
@@ -184,13 +185,20 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 		Private: n.gate.isPrivate(), HasSecret: n.gate.Secrets.Required(), Founding: n.cfg.Founding,
 	}
 	surroundings.Restore(&machine)
-	var anchor []byte
+	n.sealer, err = records.NewSealer(n.key, n.book)
+	if err != nil {
+		return err
+	}
+	var anchor, sealKey []byte
+	if !n.sealer.IsOwnKey() {
+		sealKey = n.sealer.Key()
+	}
 	n.lease, anchor = records.NewLease()
 	n.selfRecord = records.NewSelf(n.key, &wire.NodeRecord{
 		Network: n.cfg.Network, Peer: []byte(n.host.ID()), Generation: n.cfg.Generation, Zone: n.cfg.Zone, Lease: anchor,
 		Client: machine.Role == recovery.Client, Guests: n.cfg.Guests, Admission: certificate,
 		Proofs: n.gate.Secrets.Proofs(n.host.ID()), Interim: machine.Role == recovery.Interim,
-		Pass: n.cfg.Roster.Pass(), Trusts: n.cfg.Roster.TrustedPrefixes(),
+		Pass: n.cfg.Roster.Pass(), Trusts: n.cfg.Roster.TrustedPrefixes(), SealKey: sealKey,
 	})
 	if n.cfg.Roster != nil {
 		n.cfg.Roster.UseRecords(n.book.Record)
@@ -247,6 +255,7 @@ func (n *Node) assemble() {
 		open: n.StreamDialer.openMessageStream, accept: n.acceptPublished,
 	})
 	n.Apps.Handle(relayApp, Handler{Deliver: n.relays.serve})
+	n.Apps.Handle(RecordApp, Handler{Deliver: n.serveRecord})
 	n.Apps.Handle(reverseApp, Handler{Deliver: reversal.serve})
 	n.Apps.Handle(messageStreamApp, Handler{Session: n.MessageStreams.serve})
 }

@@ -26,7 +26,7 @@ import (
 type Inbound struct {
 	From          idspace.ID // the original sender
 	By            idspace.ID // the previous hop; zero if this node is the sender
-	Authenticated bool       // From is proven by a signature
+	Authenticated bool       // From is proven by a signature, a seal or the connection
 	App           string
 	GUID          idspace.ID // the destination object; zero for a message to a node
 	Key           idspace.ID // the routing key
@@ -131,6 +131,7 @@ func panics(app, text string, handler func()) (panicked bool) {
 func inbound(u *env.Upcall) Inbound {
 	m := Inbound{From: u.From, By: u.PrevHop, App: u.App, GUID: u.GUID, Key: u.Key, Multicast: u.For == env.Multicast, Call: u.Call, ID: u.ID, Span: u.Span, Payload: u.Payload}
 	m.EnRoute = u.Interceptable
+	m.Authenticated = u.Verified
 	if len(u.Prefix) > 0 {
 		m.Key, m.Multicast = wire.ID(u.Prefix), true
 	}

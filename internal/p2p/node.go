@@ -67,6 +67,7 @@ type Node struct {
 	verifier   *records.Verifier
 	saved      *records.Store
 	selfRecord *records.Self
+	sealer     *records.Sealer
 	lease      *lease.Chain // the lease of the node's initial record
 	record     *ownRecord
 	gate       *admissionControl

@@ -15,7 +15,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/p2p/records"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
-	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // reverseApp is the reserved application with which a node asks another to dial it
@@ -116,14 +115,7 @@ func (r *reverser) serve(ctx context.Context, in Inbound) ([]byte, error) {
 	default:
 		return nil, errors.New("too many dials")
 	}
-	signed := new(wire.SignedRecord)
-	if err := proto.Unmarshal(in.Payload, signed); err != nil || signed.Size() > wire.MaxRecord {
-		return nil, errors.New("malformed record")
-	}
-	record, err := signed.Node()
-	if err == nil {
-		err = r.verifier.Verify(ctx, signed, nil)
-	}
+	record, err := r.verifier.VerifyNode(ctx, in.Payload)
 	if err != nil || record.ID() != in.From || !r.isMember(peer.ID(record.Peer)) {
 		return nil, errors.New("the record is not that of the sending member")
 	}

@@ -18,6 +18,7 @@ import (
 type Router interface {
 	Route(e env.Env, m *wire.Routed)
 	RouteVia(e env.Env, m *wire.Routed, first idspace.ID)
+	RouteDirect(e env.Env, m *wire.Routed)
 	RouteAround(e env.Env, m *wire.Routed, tried []idspace.ID) (first idspace.ID)
 	Near(key idspace.ID) []idspace.ID
 	Answer(e env.Env, request *wire.Routed, body []byte, why wire.Refusal)
@@ -75,6 +76,7 @@ var _ routing.Leader = (*Carrier)(nil)
 // inbound is a received message that the application is handling.
 type inbound struct {
 	request  *wire.Routed
+	seal     seal    // of the reply; zero unless the message was sealed
 	from     peerApp // the previous hop, and the message's application
 	id       uint64  // env.Upcall.ID
 	deadline mono.Time
@@ -129,6 +131,7 @@ type send struct {
 type attempt struct {
 	call              env.Call
 	course            course
+	seal              seal // zero unless the message is sealed
 	routed            mono.Time
 	ttlMs             uint32 // initial lifetime of its envelope
 	twoCopies         bool   // two copies with the same call number are in flight

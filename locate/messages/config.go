@@ -30,6 +30,8 @@ type Config struct {
 
 	Trusting bool // assume that no member is malicious, and believe every refusal
 
+	// Sealer must be set to send private messages, and to receive sealed ones.
+	Sealer Sealer
 	// Forward, if set, is called for each message in transit through this node. It runs on the event
 	// loop and must not block.
 	Forward func(*env.Upcall) env.Transit

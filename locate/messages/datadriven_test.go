@@ -24,7 +24,7 @@ import (
 // each command prints the Carrier's actions. Commands:
 //
 //	send CALL KEY [object] [exact] [signed] [repeat] [raced] [payload=hi] [size=N] [deadline=5s]
-//	     [server=NODE [silence=1s]] [declined=NODE+NODE]
+//	     [private] [server=NODE [silence=1s]] [declined=NODE+NODE]
 //	cancel CALL
 //	located CALL [status=absent] [via=NODE+NODE] [doors=NODE+NODE] [SERVER=10ms …]
 //	                             deliver a lookup result
@@ -71,6 +71,12 @@ type harness struct {
 	cfg       messages.Config
 }
 
+// noBoxes is the Sealer of an overlay in which no node can open a box.
+type noBoxes struct{ messages.Sealer }
+
+func (noBoxes) Key() []byte                               { return nil }
+func (noBoxes) To(idspace.ID, *wire.SignedRecord) env.Box { return nil }
+
 type links map[idspace.ID]time.Duration
 
 func (l links) RTT(id idspace.ID) (time.Duration, bool)     { return l[id], l[id] > 0 }
@@ -100,7 +106,7 @@ func (n neighbors) LikelySince(lived, now mono.Time) bool { return now.Sub(lived
 func newHarness(t testing.TB, forward bool) *harness {
 	s := &harness{Harness: envtest.NewHarness(t), served: pointers.NewServed(pointers.Limits{}), links: make(links), suspected: make(map[idspace.ID]bool)}
 	s.store = pointers.New(s.Env.Self, pointers.Limits{})
-	cfg := messages.Config{Space: idspace.Hex, Self: s.Env.Self, Network: envtest.Network, Sends: 3, Inbound: 3}
+	cfg := messages.Config{Space: idspace.Hex, Self: s.Env.Self, Network: envtest.Network, Sends: 3, Inbound: 3, Sealer: noBoxes{}}
 	if forward {
 		cfg.Forward = func(u *env.Upcall) env.Transit {
 			s.Env.Line("forward? %q from=%s", u.Payload, s.Env.Of(u.From))
@@ -196,6 +202,7 @@ func (s *harness) send(d *datadriven.TestData) {
 		Call: s.Call(d), Key: s.Object(d.CmdArgs[1].Key), App: envtest.App(d),
 		Object: d.HasArg("object"), Exact: d.HasArg("exact"), Signed: d.HasArg("signed"), Repeat: d.HasArg("repeat"), Raced: d.HasArg("raced"), Payload: s.payload(d, "hi"),
 	}
+	m.Private = d.HasArg("private")
 	m.Deadline, m.Zone = s.Deadline(d), envtest.Arg(d, "zone", "")
 	if server := envtest.Arg(d, "server", ""); server != "" {
 		m.Choice.Server.Server = s.Env.ID(server)

@@ -23,23 +23,31 @@ func directTimer(call env.Call) env.TimerKey {
 // intermediate nodes are thought to drop messages. It reports whether it sent the attempt. If
 // s.direct is not set, it starts the timer after which an unanswered message is sent directly.
 func (c *Carrier) tryDirect(e env.Env, s *send, node idspace.ID) bool {
+	if c.mustGoDirect(s) {
+		c.sendCopy(e, s, false)
+		return true
+	}
 	if c.cfg.Trusting || !s.hasDestination() || node == c.cfg.Self || len(s.to.Routers) > 0 {
 		return false
 	}
 	if s.direct {
-		c.Router.RouteVia(e, c.envelope(e, s, node), node)
+		c.sendCopy(e, s, false)
 		return true
 	}
 	e.SetTimer(directTimer(s.Call), c.Router.Stretched(repeatDelay))
 	return false
 }
 
-// sendCopy sends another copy of the current attempt directly to its destination. resent must be
+// sendCopy sends a copy of the current attempt directly to its destination. resent must be
 // true if the first copy may have been delivered. Without this mark, a destination that has
 // restarted in between could deliver the message twice.
 func (c *Carrier) sendCopy(e env.Env, s *send, resent bool) {
 	again := c.envelope(e, s, s.destination())
 	again.Resent = resent
+	if c.mustGoDirect(s) {
+		c.Router.RouteDirect(e, again)
+		return
+	}
 	c.Router.RouteVia(e, again, s.destination())
 }
 

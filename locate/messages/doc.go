@@ -10,6 +10,8 @@
 // server detects and ignores duplicates (dedup.go). If a hop appears to drop the message, the
 // sender contacts the server directly (direct.go).
 //
+// A private message is sealed, so that only its destination can read it (seal.go).
+//
 // The caller chooses among the servers (env.Choice), and the Carrier remembers nothing about them.
 //
 // The caller can allow duplicate delivery in two ways. A raced message to an object skips the

@@ -11,13 +11,14 @@ import (
 // OnHandlerReply sends the application's reply to the sender. A second reply to the same message,
 // or one after the sender's deadline, is dropped.
 func (c *Carrier) OnHandlerReply(e env.Env, m *env.HandlerReply) {
+	sealed := c.inbound[m.Ticket].seal
 	r := c.removeInbound(e, m.Ticket)
 	if r == nil {
 		e.Emit(&env.Dropped{Why: "message: late reply"})
 		return
 	}
 	if m.Refused != wire.Refusal_REFUSAL_NONE {
-		c.Router.Answer(e, r, nil, m.Refused)
+		c.Router.Answer(e, r, sealed.closeReply(nil), m.Refused)
 		return
 	}
 	reply := &wire.AppReply{Payload: m.Payload, Error: errorText(m.Error), Declined: m.Declined}
@@ -26,7 +27,7 @@ func (c *Carrier) OnHandlerReply(e env.Env, m *env.HandlerReply) {
 		reply.Error = fmt.Sprintf("reply of %d bytes, at most %d allowed", len(reply.Payload), wire.MaxPayload)
 		reply.Payload = nil
 	}
-	c.Router.Answer(e, r, wire.Pack(reply), wire.Refusal_REFUSAL_NONE)
+	c.Router.Answer(e, r, sealed.closeReply(wire.Pack(reply)), wire.Refusal_REFUSAL_NONE)
 }
 
 // errorText truncates an error message to wire.MaxError bytes of valid UTF-8.

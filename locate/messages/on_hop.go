@@ -21,7 +21,7 @@ func (c *Carrier) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdic
 	if !ends && (c.cfg.Forward == nil || at.From == c.cfg.Self) {
 		return routing.Continue
 	}
-	u, why := c.upcall(e, r, at)
+	u, sealed, why := c.upcall(e, r, at)
 	if why == wire.Refusal_REFUSAL_NONE && u.App == cancelApp && (ends || !r.Exact) {
 		c.cancelHandlers(e, u.Payload) // A node on the way may have intercepted the message.
 	}
@@ -34,7 +34,7 @@ func (c *Carrier) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdic
 		}
 	}
 	if why == wire.Refusal_REFUSAL_NONE {
-		why = c.accept(e, u, inbound{request: r, from: peerApp{at.From, u.App}})
+		why = c.accept(e, u, inbound{request: r, seal: sealed, from: peerApp{at.From, u.App}})
 	}
 	if why != wire.Refusal_REFUSAL_NONE {
 		c.Router.Answer(e, r, nil, why)
@@ -151,19 +151,25 @@ func (c *Carrier) forward(r *wire.Routed, u *env.Upcall) env.Transit {
 }
 
 // upcall decodes the request r into the form that the application receives.
-func (c *Carrier) upcall(e env.Env, r *wire.Routed, at routing.At) (*env.Upcall, wire.Refusal) {
+func (c *Carrier) upcall(e env.Env, r *wire.Routed, at routing.At) (*env.Upcall, seal, wire.Refusal) {
+	var sealed seal
+	isSender := len(r.Path) <= idspace.Size // The router has checked that the path ends at at.From.
 	m, err := wire.Unpack(r.Body, new(wire.AppMessage))
+	if err == nil && len(m.Sealed) > 0 {
+		sealed, err = c.openMessage(r, m, at)
+	}
 	if err == nil {
 		err = c.checkOrigin(r, m)
 	}
 	if err != nil {
 		e.Emit(&env.Dropped{Why: "message: bad request", Peer: at.From})
-		return nil, wire.Refusal_REFUSAL_NO_ROUTE
+		return nil, sealed, wire.Refusal_REFUSAL_NO_ROUTE
 	}
 	u := &env.Upcall{
 		App: m.App, Key: wire.ID(r.Key), Call: env.Call(r.Call), From: c.origin(r),
 		Origin: m.Origin, Payload: m.Payload, Span: m.Span, Prefix: m.Prefix, Race: m.Race, ID: cmp.Or(m.Id, m.Race, r.Call),
 	}
+	u.Verified = isSender || sealed.isOwnedBy(u.From)
 	// Rerouting can take a message past two nodes that intercept, so it must be one that may repeat.
 	isQuery := m.Id != 0 && !r.Exact && m.Race == 0 && len(m.Guid) == 0
 	u.Interceptable = isQuery && !at.Root && u.From != c.cfg.Self
@@ -175,7 +181,7 @@ func (c *Carrier) upcall(e env.Env, r *wire.Routed, at routing.At) (*env.Upcall,
 	if len(m.Guid) > 0 {
 		u.GUID = wire.ID(m.Guid)
 	}
-	return u, wire.Refusal_REFUSAL_NONE
+	return u, sealed, wire.Refusal_REFUSAL_NONE
 }
 
 // origin returns the claimed sender of r, which is not authenticated.

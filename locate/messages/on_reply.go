@@ -25,9 +25,17 @@ func (c *Carrier) OnReply(e env.Env, r *wire.Routed) {
 	if s == nil {
 		return // the send has already ended
 	}
-	if r.Refusal == wire.Refusal_REFUSAL_NONE {
-		c.complete(e, s, r)
+	body, isGenuine := s.seal.openReply(r.Body)
+	switch {
+	case r.Refusal == wire.Refusal_REFUSAL_NONE && isGenuine:
+		c.complete(e, s, r, body)
 		return
+	case r.Refusal == wire.Refusal_REFUSAL_NONE: // The direct copy will get the true reply.
+		e.Emit(&env.Dropped{Why: "message: forged reply"})
+		return
+	case r.Refusal == wire.Refusal_REFUSAL_NO_HANDLER && !isGenuine:
+		// The node may have lost the feature wire.Sealing. Its hello has its current record.
+		e.Post(&env.Probe{Peer: s.destination(), Use: wire.Use_USE_NONE, For: env.Messages})
 	}
 	if s.attemptOf(call).isRepeat(r) {
 		return
@@ -92,8 +100,8 @@ func (c *Carrier) dropAttempt(s *send, call env.Call, indeterminate bool) {
 }
 
 // complete ends a send with the application's reply r, unless that declines the message.
-func (c *Carrier) complete(e env.Env, s *send, r *wire.Routed) {
-	m, err := wire.Unpack(r.Body, new(wire.AppReply))
+func (c *Carrier) complete(e env.Env, s *send, r *wire.Routed, body []byte) {
+	m, err := wire.Unpack(body, new(wire.AppReply))
 	if err == nil && m.Declined && s.mayDecline(r) {
 		c.onDeclined(e, s, r)
 		return
@@ -105,7 +113,9 @@ func (c *Carrier) complete(e env.Env, s *send, r *wire.Routed) {
 	if s.traced() {
 		o.Ways = append(o.Ways, env.Way{Hops: r.Notes, Answered: e.Now()})
 	}
-	if n := len(o.Path); n > 0 {
+	if s.Private { // The path may be forged.
+		o.Replica.Server = s.destination()
+	} else if n := len(o.Path); n > 0 {
 		o.Replica.Server = o.Path[n-1]
 	}
 	if err != nil {
@@ -171,6 +181,9 @@ func (c *Carrier) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
 	}
 	if s.failOneCopy(r) {
 		return
+	}
+	if c.mustGoDirect(s) && why == wire.Refusal_REFUSAL_NO_ROUTE {
+		s.reason = reasonNotDirect
 	}
 	indeterminate := r.Resent || s.attemptOf(call).copyIndeterminate
 	c.dropAttempt(s, call, indeterminate)

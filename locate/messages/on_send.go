@@ -226,6 +226,7 @@ func (c *Carrier) try(e env.Env, s *send, key idspace.ID) {
 	}
 	s.attempt = attempt{call: env.Call(call), routed: e.Now(), ttlMs: s.leftMs(e, e.Now())}
 	s.course = course{key: key, exact: s.hasDestination(), routers: s.to.Routers, avoided: s.firstHops}
+	s.seal = c.sealFor(s, key)
 	c.calls[s.call], s.probing = s, false
 	c.startPolls(e, s)
 	if c.tryDirect(e, s, key) {
@@ -249,9 +250,10 @@ func (c *Carrier) envelope(e env.Env, s *send, key idspace.ID) *wire.Routed {
 	if s.Object {
 		body.Guid, body.Via = s.Key[:], packPath(s.to.Via)
 	}
-	if s.Signed {
+	if s.Signed || (s.seal.box != nil && !c.cfg.Sealer.IsOwnKey()) {
 		body.Origin = c.sign(e, s, uint64(s.call), key)
 	}
+	c.sealMessage(s.seal, body)
 	return &wire.Routed{
 		Routers:    s.to.Routers,
 		Call:       uint64(s.call),

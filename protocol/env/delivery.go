@@ -196,6 +196,8 @@ type Upcall struct {
 	Race    uint64         // ID shared by the copies of a message sent with Raced; otherwise 0
 	// Deadline is when the sender stops waiting for the reply, or zero if unknown.
 	Deadline mono.Time
+	// Verified is set if From has sealed the message, or has passed it to this node itself.
+	Verified bool
 	// Interceptable is set for a repeated message to a key's root, at a node on the way there.
 	Interceptable bool
 }

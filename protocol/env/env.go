@@ -64,6 +64,14 @@ type Env interface {
 	Post(m Local)
 }
 
+// A Box encrypts and authenticates what two nodes send to each other.
+type Box interface {
+	Seal(content []byte) []byte
+	Open(sealed []byte) (content []byte, ok bool)
+	// Owner returns the ID that derives from the other node's key.
+	Owner() idspace.ID
+}
+
 // A Trace records one input or effect v of a node, for debugging. peer is zero if there is none.
 // It must neither modify nor retain v.
 type Trace func(verb string, peer idspace.ID, v any)

@@ -27,6 +27,7 @@ type SendRequest struct {
 	App      string
 	Payload  []byte
 	Signed   bool
+	Private  bool   // with Object or Exact: only the destination may read the message and its reply
 	Repeat   bool   // resend until a reply arrives; the message may be delivered more than once
 	Raced    bool   // send a copy towards each root of the object; several servers may receive it
 	Routers  []byte // if the node Key is a client: the packed IDs of its routers

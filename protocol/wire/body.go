@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -115,7 +116,13 @@ func (m *LocateReply) check() error {
 	return nil
 }
 
+// restore gives a sealed message the application that its sender has left out.
+func (m *AppMessage) restore() { m.App = cmp.Or(m.SealedApp, m.App) }
+
 func (m *AppMessage) check() error {
+	if len(m.Sealed) > 0 && (len(m.Payload) > 0 || len(m.Prefix) > 0 || m.Origin != nil || m.Id != 0 || m.Race != 0) {
+		return errors.New("sealed message with fields that its box does not cover")
+	}
 	if m.Origin != nil {
 		if err := checkRecord(m.Origin); err != nil {
 			return err

@@ -19,10 +19,11 @@ const (
 	Runs                                  // key ranges of runs, in place of their pointers
 	RelayedMulticasts                     // multicasts between two nodes through a common neighbor
 	Witnesses                             // iterative queries for several keys, which may be routed
+	Sealing                               // the node opens sealed messages
 )
 
 // Required is the set of features without which a peer is refused.
 const Required = Brief | LateAcks | ConfirmedStreams | SharedSecrets | ClientMulticasts | EarlyJoins | Runs | RelayedMulticasts | Witnesses
 
 // Features is the set of features that this node advertises.
-const Features = Required
+const Features = Required | Sealing

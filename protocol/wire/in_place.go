@@ -122,6 +122,13 @@ func (m *AppMessage) setField(f field) bool {
 		m.TtlMs = uint32(f.number)
 	case 10<<3 | asFixed64:
 		m.Id = f.number
+	case 13<<3 | asBytes:
+		m.SealedApp = string(f.bytes)
+		return utf8.Valid(f.bytes)
+	case 14<<3 | asBytes:
+		m.Sealed = f.bytes
+	case 15<<3 | asBytes:
+		m.SealKey = f.bytes
 	default:
 		return false
 	}
@@ -134,8 +141,14 @@ func (m *Routed) App() string {
 	if m.BodyKind != BodyKind_BODY_MESSAGE || m.Reply {
 		return ""
 	}
-	if f, size := readField(m.Body); size >= 0 && f.tag == 1<<3|asBytes && len(f.bytes) <= MaxApp {
-		return string(f.bytes)
+	for rest := m.Body; ; {
+		f, size := readField(rest)
+		if size < 0 {
+			return ""
+		}
+		if (f.tag == 1<<3|asBytes || f.tag == 13<<3|asBytes) && len(f.bytes) <= MaxApp {
+			return string(f.bytes)
+		}
+		rest = rest[size:]
 	}
-	return ""
 }

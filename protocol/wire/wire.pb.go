@@ -9,11 +9,12 @@
 package wire
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1065,7 +1066,9 @@ type NodeRecord struct {
 	// The proof that the node has a stateless invitation.
 	Pass []byte `protobuf:"bytes,16,opt,name=pass,proto3" json:"pass,omitempty"`
 	// The first four bytes of the ID of each key whose roster the node enforces.
-	Trusts        []byte `protobuf:"bytes,17,opt,name=trusts,proto3" json:"trusts,omitempty"`
+	Trusts []byte `protobuf:"bytes,17,opt,name=trusts,proto3" json:"trusts,omitempty"`
+	// If the node's key is not an Ed25519 key: the Ed25519 key for which messages to it are sealed.
+	SealKey       []byte `protobuf:"bytes,18,opt,name=seal_key,json=sealKey,proto3" json:"seal_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1215,6 +1218,13 @@ func (x *NodeRecord) GetPass() []byte {
 func (x *NodeRecord) GetTrusts() []byte {
 	if x != nil {
 		return x.Trusts
+	}
+	return nil
+}
+
+func (x *NodeRecord) GetSealKey() []byte {
+	if x != nil {
+		return x.SealKey
 	}
 	return nil
 }
@@ -5728,7 +5738,13 @@ type AppMessage struct {
 	// The message is a client's copy of a multicast to this prefix, which is padded with zeros.
 	Prefix []byte `protobuf:"bytes,11,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// How long the sender waits for the reply after the envelope's deadline.
-	WaitMs        uint32 `protobuf:"varint,12,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
+	WaitMs uint32 `protobuf:"varint,12,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
+	// In a sealed message, this field replaces app, so that a node that cannot open it refuses it.
+	SealedApp string `protobuf:"bytes,13,opt,name=sealed_app,json=sealedApp,proto3" json:"sealed_app,omitempty"`
+	// A box with an AppMessage that has only payload and origin. The reply's body is a box too.
+	Sealed []byte `protobuf:"bytes,14,opt,name=sealed,proto3" json:"sealed,omitempty"`
+	// With sealed: the sender's Ed25519 key.
+	SealKey       []byte `protobuf:"bytes,15,opt,name=seal_key,json=sealKey,proto3" json:"seal_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5845,6 +5861,27 @@ func (x *AppMessage) GetWaitMs() uint32 {
 		return x.WaitMs
 	}
 	return 0
+}
+
+func (x *AppMessage) GetSealedApp() string {
+	if x != nil {
+		return x.SealedApp
+	}
+	return ""
+}
+
+func (x *AppMessage) GetSealed() []byte {
+	if x != nil {
+		return x.Sealed
+	}
+	return nil
+}
+
+func (x *AppMessage) GetSealKey() []byte {
+	if x != nil {
+		return x.SealKey
+	}
+	return nil
 }
 
 type AppReply struct {
@@ -7937,7 +7974,7 @@ const file_wire_proto_rawDesc = "" +
 	"public_key\x18\x01 \x01(\fR\tpublicKey\x12!\n" +
 	"\fpayload_type\x18\x02 \x01(\fR\vpayloadType\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\x12\x1c\n" +
-	"\tsignature\x18\x05 \x01(\fR\tsignature\"\xd5\x03\n" +
+	"\tsignature\x18\x05 \x01(\fR\tsignature\"\xf0\x03\n" +
 	"\n" +
 	"NodeRecord\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
@@ -7960,7 +7997,8 @@ const file_wire_proto_rawDesc = "" +
 	"\n" +
 	"store_apps\x18\x0f \x01(\fR\tstoreApps\x12\x12\n" +
 	"\x04pass\x18\x10 \x01(\fR\x04pass\x12\x16\n" +
-	"\x06trusts\x18\x11 \x01(\fR\x06trusts\"m\n" +
+	"\x06trusts\x18\x11 \x01(\fR\x06trusts\x12\x19\n" +
+	"\bseal_key\x18\x12 \x01(\fR\asealKey\"m\n" +
 	"\x0fAdmissionRecord\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\fR\x04peer\x12\x14\n" +
@@ -8348,7 +8386,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x05doors\x18\v \x01(\fR\x05doors\x12\x14\n" +
 	"\x05proof\x18\f \x01(\fR\x05proof\x12\x14\n" +
 	"\x05under\x18\r \x01(\rR\x05under\x12\x15\n" +
-	"\x06left_s\x18\x0e \x01(\rR\x05leftS\"\xaa\x02\n" +
+	"\x06left_s\x18\x0e \x01(\rR\x05leftS\"\xfc\x02\n" +
 	"\n" +
 	"AppMessage\x12\x10\n" +
 	"\x03app\x18\x01 \x01(\tR\x03app\x12\x12\n" +
@@ -8363,7 +8401,11 @@ const file_wire_proto_rawDesc = "" +
 	"\x02id\x18\n" +
 	" \x01(\x06R\x02id\x12\x16\n" +
 	"\x06prefix\x18\v \x01(\fR\x06prefix\x12\x17\n" +
-	"\await_ms\x18\f \x01(\rR\x06waitMs\"V\n" +
+	"\await_ms\x18\f \x01(\rR\x06waitMs\x12\x1d\n" +
+	"\n" +
+	"sealed_app\x18\r \x01(\tR\tsealedApp\x12\x16\n" +
+	"\x06sealed\x18\x0e \x01(\fR\x06sealed\x12\x19\n" +
+	"\bseal_key\x18\x0f \x01(\fR\asealKey\"V\n" +
 	"\bAppReply\x12\x18\n" +
 	"\apayload\x18\x01 \x01(\fR\apayload\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x1a\n" +

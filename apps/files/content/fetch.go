@@ -168,7 +168,7 @@ var errNoneLeft = errors.New("all servers have been tried")
 // request sends the request to the object, and so to its nearest server. After a server has failed,
 // it sends the request to another server by its node ID.
 func (f *fetch) request(ctx context.Context, timeout time.Duration) (tapestry.Delivery, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(overlay.Public(ctx), timeout)
 	defer cancel()
 	if len(f.banned) == 0 {
 		return f.n.RouteToObject(ctx, f.g, App, request(f.g))

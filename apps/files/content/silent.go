@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
 // SilentError means that the servers of an object are known, but none of them answers.
@@ -54,7 +55,7 @@ func answers(ctx context.Context, n Overlay, servers []tapestry.ID) iter.Seq[tap
 		there := make(chan tapestry.ID, len(servers))
 		for _, id := range servers {
 			go func() {
-				if _, err := n.RouteToNode(ctx, id, nobody, nil, tapestry.Exactly); !isAnswer(err) {
+				if _, err := n.RouteToNode(overlay.Public(ctx), id, nobody, nil, tapestry.Exactly); !isAnswer(err) {
 					id = tapestry.ID{}
 				}
 				there <- id

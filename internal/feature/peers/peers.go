@@ -124,7 +124,7 @@ func (s *Service) Neighbors() (all []peer.AddrInfo) {
 // parsePeerReply parses and verifies a reply with the addresses of p, which comes from p's own node
 // or from a node that publishes for p.
 func parsePeerReply(p peer.ID, reply []byte) (peer.AddrInfo, error) {
-	info, err := ParseRecord(reply)
+	info, err := overlay.ParsePeerRecord(reply)
 	if err != nil {
 		info, err = guests.ParsePeerReply(p, reply)
 	}
@@ -135,19 +135,6 @@ func parsePeerReply(p peer.ID, reply []byte) (peer.AddrInfo, error) {
 		return peer.AddrInfo{}, &overlay.OpError{Op: "find peer", Err: err}
 	}
 	return info, nil
-}
-
-// ParseRecord parses and verifies the signed peer record that a node sends for its own host.
-func ParseRecord(reply []byte) (peer.AddrInfo, error) {
-	envelope, rec, err := record.ConsumeEnvelope(reply, peer.PeerRecordEnvelopeDomain)
-	if err != nil {
-		return peer.AddrInfo{}, fmt.Errorf("%w: %w", overlay.ErrInvalid, err)
-	}
-	about, ok := rec.(*peer.PeerRecord)
-	if !ok || !about.PeerID.MatchesPublicKey(envelope.PublicKey) {
-		return peer.AddrInfo{}, fmt.Errorf("%w: the record's peer ID does not match its signer", overlay.ErrInvalid)
-	}
-	return peer.AddrInfo{ID: about.PeerID, Addrs: about.Addrs}, nil
 }
 
 // Roots returns the distinct roots of keys that respond, in that order. It fails if none does.
@@ -178,7 +165,7 @@ func (s *Service) rootAddrs(ctx context.Context, key idspace.ID) (peer.AddrInfo,
 	if err != nil {
 		return peer.AddrInfo{}, err
 	}
-	info, err := ParseRecord(d.Reply)
+	info, err := overlay.ParsePeerRecord(d.Reply)
 	if err == nil && overlay.IDOf(info.ID) != d.Replica.ID {
 		err = fmt.Errorf("%w: the record does not belong to its sender %s", overlay.ErrInvalid, d.Replica.ID.Short())
 	}

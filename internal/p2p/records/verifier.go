@@ -104,6 +104,19 @@ func (v *Verifier) Verify(ctx context.Context, r *wire.SignedRecord, by Throttle
 	return nil
 }
 
+// VerifyNode is like Verify for an encoded node record, which it returns.
+func (v *Verifier) VerifyNode(ctx context.Context, encoded []byte) (*wire.NodeRecord, error) {
+	signed := new(wire.SignedRecord)
+	if err := proto.Unmarshal(encoded, signed); err != nil || signed.Size() > wire.MaxRecord {
+		return nil, errors.New("malformed record")
+	}
+	record, err := signed.Node()
+	if err != nil {
+		return nil, err
+	}
+	return record, v.Verify(ctx, signed, nil)
+}
+
 // Purge empties the cache. Call it when the gate changes, so that refused records are reconsidered.
 func (v *Verifier) Purge() { v.valid.Purge() }
 

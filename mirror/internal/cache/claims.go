@@ -76,7 +76,7 @@ func (c *Claims) Deliver(_ context.Context, in tapestry.Message) ([]byte, error)
 	if len(in.Payload) > maxClaimSize || json.Unmarshal(in.Payload, &q) != nil || q.By.ID.Validate() != nil || len(q.Zone) > maxZoneSize {
 		return nil, errors.New("want a claim")
 	}
-	if tapestry.NodeIDFromPeer(q.By.ID) != in.From {
+	if !in.From.IsZero() && tapestry.NodeIDFromPeer(q.By.ID) != in.From {
 		return nil, errors.New("want a claim in the sender's own name")
 	}
 	q.By = trimAddrs(q.By)

@@ -95,6 +95,12 @@ func (r *Router) RouteVia(e env.Env, m *wire.Routed, first idspace.ID) {
 	r.Env.Line("route #%d via %s without %s: %s", n, r.Env.Of(first), r.Env.List(wire.IDs(m.Excluded)), r.Describe(m))
 }
 
+// RouteDirect is like RouteVia, for a request that only its destination may see.
+func (r *Router) RouteDirect(e env.Env, m *wire.Routed) {
+	r.Env.Line("no other hop:")
+	r.RouteVia(e, m, wire.ID(m.Key))
+}
+
 // Near returns the configured near nodes.
 func (r *Router) Near(idspace.ID) []idspace.ID {
 	return r.Nearby
