@@ -198,8 +198,8 @@ func (f HandlerFunc) Deliver(ctx context.Context, m Message) ([]byte, error) { r
 
 // A Forwarder is a [Handler] that also sees its application's messages as they pass through the
 // node (the forward upcall of the Common API for structured overlays). Among members that
-// are not trusted, it gets no payload of RouteToObject, unless that is raced, or of an exact
-// RouteToNode.
+// are not trusted, the payload of a message with a single recipient is encrypted, and Forward gets
+// none.
 type Forwarder interface {
 	// Forward decides about a message. It is called neither at the sender nor at the destination.
 	//

@@ -3,6 +3,7 @@ package tapestry_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -119,6 +120,17 @@ func (o *tappedOverlay) callAtRandom(t *testing.T, r *rand.Rand, calls, size int
 	return failed
 }
 
+// checkHiddenRefusal has the forwarding nodes present refusals as replies.
+func (o *tappedOverlay) checkHiddenRefusal(t *testing.T) {
+	o.attack.Store(nil)
+	to, _ := findRelayedRoute(t, o.nodes)
+	o.attack.Store(new(func(r *wire.Routed) { r.Refusal = wire.Refusal_REFUSAL_NONE }))
+	_, err := o.nodes[0].RouteToNode(t.Context(), to, "unhandled", nil, tapestry.Exactly)
+	if !errors.Is(err, tapestry.ErrNoHandler) {
+		t.Errorf("a message without a handler: %v", err)
+	}
+}
+
 // attacks are what a forwarding node can do to a message or to its reply.
 func attacks(victim tapestry.ID) map[string]func(*wire.Routed) {
 	rewrite := func(change func(*wire.AppMessage)) func(*wire.Routed) {
@@ -191,7 +203,19 @@ func TestPrivateMessagesAreHiddenAndUnforgeable(t *testing.T) {
 				t.Errorf("delivered %.60q from %s; authenticated: %v", m.Payload, m.From, m.Authenticated)
 			}
 		}
+		o.checkHiddenRefusal(t)
 	})
+}
+
+// A forwarder can neither widen a signed query to a multicast, nor give it another ID.
+func TestSignedMessageKeepsItsScope(t *testing.T) {
+	t.Parallel()
+	query := &wire.AppMessage{Id: 1}
+	signed := &wire.MessageRecord{Scope: query.Scope()}
+	others := [][]byte{new(wire.Multicast).Scope(), (&wire.AppMessage{Id: 2}).Scope(), (&wire.AppMessage{Id: 1, Prefix: []byte{1}}).Scope()}
+	if !signed.Covers(query.Scope()) || slices.ContainsFunc(others, signed.Covers) {
+		t.Errorf("the scope %x covers one of %x, or not itself", signed.Scope, others)
+	}
 }
 
 // Every kind of message has its sender. A trusting node believes it, and seals nothing.

@@ -55,6 +55,8 @@ func (r *Router) OnVerdict(e env.Env, v *env.Verdict) {
 		}
 		r.charges.add(k.owner, -1)
 		switch {
+		case k.direct && (k.acceptedLate() || !e.Now().Before(k.deadline)):
+			r.reroute(e, k.transit) // drops it
 		case v.Alive:
 			r.transmit(e, k.transit, k.hop)
 		case k.direct:

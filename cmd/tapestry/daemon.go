@@ -302,6 +302,10 @@ func (c *cli) printMessage(m tapestry.Message) {
 		GUID          tapestry.GUID `json:"guid"`
 		Message       string        `json:"message"`
 	}{"message", m.From, m.Authenticated, m.GUID, string(m.Payload)}
+	from := m.From.String()
+	if m.From.IsZero() {
+		from = "an unverified sender"
+	}
 	// Ignore the error: the daemon keeps running even if stdout is closed.
-	_ = c.Print(about, func(w io.Writer) { fmt.Fprintf(w, "message from %s: %q\n", about.From, about.Message) })
+	_ = c.Print(about, func(w io.Writer) { fmt.Fprintf(w, "message from %s: %q\n", from, about.Message) })
 }

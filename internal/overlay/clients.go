@@ -79,8 +79,8 @@ func (n *Node) sendExact(ctx context.Context, req *env.SendRequest) (Delivery, e
 	ctx, cancel := WithDefaultTimeout(ctx)
 	defer cancel()
 	req.Exact = true
-	n.protect(ctx, req)
-	if req.Private && checkMessage(op, req) == nil { // Send reports a bad message.
+	private, _ := n.protection(ctx, req.App, len(req.Prefix) == 0)
+	if private && checkMessage(op, req) == nil { // Send reports a bad message.
 		if err := n.meet(ctx, req.Key); err != nil {
 			return Delivery{}, err
 		}

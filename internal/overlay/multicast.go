@@ -68,10 +68,11 @@ func (n *Node) multicast(ctx context.Context, op string, to Prefix, app string, 
 	if to.Digits > 0 {
 		addClients = n.sendToClients(ctx, to, app, payload)
 	}
+	_, signed := n.protection(ctx, app, false)
 	out, err := n.Do(ctx, op, idspace.ID{}, func(c env.Call, until mono.Time) env.Local {
 		return &env.MulticastRequest{
 			Call: c, Prefix: to.ID, Digits: to.Digits, App: app, Payload: payload,
-			Signed: n.Signed || n.protects(ctx, app), Question: op == "gather", Deadline: until,
+			Signed: signed, Question: op == "gather", Deadline: until,
 		}
 	})
 	if err != nil {

@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +11,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/record"
 
 	"github.com/tapestry-dolr/tapestry/internal/p2p"
-	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
@@ -19,47 +19,48 @@ import (
 
 type publicKey struct{}
 
-// Public returns a context whose messages are neither private nor signed by default. It is for
-// requests that any member may make, and whose replies the caller verifies.
+// Public returns a context whose messages are neither private nor signed. It is for requests that
+// any member may make.
 func Public(ctx context.Context) context.Context { return context.WithValue(ctx, publicKey{}, true) }
 
-// protects reports whether the messages of app must prove their sender. The reserved applications
-// have proofs of their own.
-func (n *Node) protects(ctx context.Context, app string) bool {
-	return !n.Trusting && !strings.HasPrefix(app, "/tapestry/") && ctx.Value(publicKey{}) == nil
+// protection returns whether a message of app is private, and whether it is signed. The reserved
+// applications have proofs of their own.
+func (n *Node) protection(ctx context.Context, app string, hasOneRecipient bool) (private, signed bool) {
+	if ctx.Value(publicKey{}) != nil {
+		return false, false
+	}
+	isProtected := !n.Trusting && !strings.HasPrefix(app, "/tapestry/")
+	return isProtected && hasOneRecipient, n.Signed || (isProtected && !hasOneRecipient)
 }
 
-// protect sets req.Private and req.Signed.
-func (n *Node) protect(ctx context.Context, req *env.SendRequest) {
-	isProtected := n.protects(ctx, req.App)
-	hasOneRecipient := (req.Object || req.Exact) && !req.Raced && !req.Repeat && len(req.Prefix) == 0
-	req.Private = isProtected && hasOneRecipient
-	req.Signed = n.Signed || (isProtected && !hasOneRecipient)
-}
-
-// meet asks a node for its record, unless this node has it. A node that has no such handler cannot
-// open a sealed message either, so meet then asks for its addresses.
+// meet prepares a private message to a node, unless that is done: it gets the node's key. If there
+// is none, it connects to the node, which may take a reverse dial.
 func (n *Node) meet(ctx context.Context, id idspace.ID) error {
-	if _, known := n.P2P.PeerInfo(id); known != nil || id == n.Self {
+	if n.P2P.HasMet(id) {
 		return nil
 	}
 	d, err := n.SendTo(ctx, id, p2p.RecordApp, nil)
-	if err == nil && n.P2P.AddRecord(ctx, d.Reply) == nil {
+	if err == nil && n.P2P.AddRecord(ctx, d.Reply) == nil && n.P2P.HasMet(id) {
 		return nil
 	}
 	if err == nil || errors.Is(err, ErrNoHandler) {
 		d, err = n.SendTo(ctx, id, PeerApp, nil)
 	}
-	if err != nil {
+	var info peer.AddrInfo
+	if err == nil {
+		info, err = ParsePeerRecord(d.Reply)
+	}
+	switch {
+	case err == nil && IDOf(info.ID) == id:
+		n.P2P.Link(ctx, info)
+		return nil
+	case errors.Is(err, ErrNoRoute), errors.Is(err, ErrBusy), errors.Is(err, ErrClosed), errors.Is(err, ErrNotJoined):
 		return err
 	}
-	info, err := ParsePeerRecord(d.Reply)
-	if err != nil {
-		return &OpError{Op: "route to node", ID: id, Err: err}
-	}
-	n.P2P.AddAddrs(info)
-	return nil
+	return &OpError{Op: "route to node", ID: id, Err: cmp.Or(ctx.Err(), errNoKey)}
 }
+
+var errNoKey = Indeterminate(errors.New("the node has not returned its key, so the message was not sent"))
 
 // ParsePeerRecord parses and verifies the signed peer record that a node sends for its own host.
 func ParsePeerRecord(reply []byte) (peer.AddrInfo, error) {

@@ -47,6 +47,20 @@ func (n *Node) SendToObject(ctx context.Context, req *env.SendRequest) (Delivery
 	}
 	ctx, cancel := WithDefaultTimeout(ctx)
 	defer cancel()
+	out, err := n.tryServers(ctx, op, req)
+	if req.Private && out != nil && out.Status == env.NoRoute && n.reconnect(ctx, out.Replica.Server) {
+		out, err = n.tryServers(ctx, op, req)
+	}
+	return n.deliveryOf(op, req, out, err)
+}
+
+// reconnect reports whether it has met a server that a private message could not reach without that.
+func (n *Node) reconnect(ctx context.Context, server idspace.ID) bool {
+	return !server.IsZero() && !n.P2P.HasMet(server) && n.meet(ctx, server) == nil && n.P2P.HasMet(server)
+}
+
+// tryServers is like exchange, and chooses the servers.
+func (n *Node) tryServers(ctx context.Context, op string, req *env.SendRequest) (*env.Outcome, error) {
 	began := time.Now()
 	deadline, _ := ctx.Deadline()
 	target := choice.Target{Object: pointers.Key{GUID: req.Key, App: req.App}, Zone: req.Zone, Local: req.Local}
@@ -61,7 +75,7 @@ func (n *Node) SendToObject(ctx context.Context, req *env.SendRequest) (Delivery
 			req.Choice, again = selector.Choose(req.Raced)
 		}
 		if !again {
-			return n.deliveryOf(op, req, out, err)
+			return out, err
 		}
 	}
 }
@@ -135,7 +149,8 @@ func replyGrace(ctx context.Context, req *env.SendRequest) time.Duration {
 // exchange is like Do for a message. If mayStream is set, it first tries the message stream to the
 // chosen server. ctx must have a deadline.
 func (n *Node) exchange(ctx context.Context, op string, req *env.SendRequest, mayStream bool) (*env.Outcome, error) {
-	n.protect(ctx, req)
+	hasOneRecipient := (req.Object || req.Exact) && !req.Raced && !req.Repeat && len(req.Prefix) == 0
+	req.Private, req.Signed = n.protection(ctx, req.App, hasOneRecipient)
 	s := n.StartSpan(ctx, op, req.Key)
 	if s.IsRecording() {
 		req.Span = packSpan(s.SpanContext())

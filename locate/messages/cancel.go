@@ -72,9 +72,12 @@ func (c *Carrier) sendCancellation(e env.Env, s *send, to course) {
 	r := &wire.Routed{
 		Call: e.Rand().Uint64(), Key: to.key[:], Exact: to.exact, Routers: to.routers, BodyKind: wire.BodyKind_BODY_MESSAGE, Body: wire.Pack(body),
 	}
-	if to.first.IsZero() {
+	switch {
+	case c.mustGoDirect(s):
+		c.Router.RouteDirect(e, r)
+	case to.first.IsZero():
 		c.Router.RouteAround(e, r, to.avoided)
-	} else {
+	default:
 		c.Router.RouteVia(e, r, to.first)
 	}
 }

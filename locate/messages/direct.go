@@ -24,6 +24,7 @@ func directTimer(call env.Call) env.TimerKey {
 // s.direct is not set, it starts the timer after which an unanswered message is sent directly.
 func (c *Carrier) tryDirect(e env.Env, s *send, node idspace.ID) bool {
 	if c.mustGoDirect(s) {
+		e.SetTimer(directTimer(s.Call), c.Router.Stretched(repeatDelay)) // The reply may be lost.
 		c.sendCopy(e, s, false)
 		return true
 	}

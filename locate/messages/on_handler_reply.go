@@ -18,7 +18,7 @@ func (c *Carrier) OnHandlerReply(e env.Env, m *env.HandlerReply) {
 		return
 	}
 	if m.Refused != wire.Refusal_REFUSAL_NONE {
-		c.Router.Answer(e, r, sealed.closeReply(nil), m.Refused)
+		c.Router.Answer(e, r, sealed.close(sealedRefusal, nil), m.Refused)
 		return
 	}
 	reply := &wire.AppReply{Payload: m.Payload, Error: errorText(m.Error), Declined: m.Declined}
@@ -27,7 +27,7 @@ func (c *Carrier) OnHandlerReply(e env.Env, m *env.HandlerReply) {
 		reply.Error = fmt.Sprintf("reply of %d bytes, at most %d allowed", len(reply.Payload), wire.MaxPayload)
 		reply.Payload = nil
 	}
-	c.Router.Answer(e, r, sealed.closeReply(wire.Pack(reply)), wire.Refusal_REFUSAL_NONE)
+	c.Router.Answer(e, r, sealed.close(sealedReply, wire.Pack(reply)), wire.Refusal_REFUSAL_NONE)
 }
 
 // errorText truncates an error message to wire.MaxError bytes of valid UTF-8.

@@ -169,7 +169,7 @@ func (c *Carrier) upcall(e env.Env, r *wire.Routed, at routing.At) (*env.Upcall,
 		App: m.App, Key: wire.ID(r.Key), Call: env.Call(r.Call), From: c.origin(r),
 		Origin: m.Origin, Payload: m.Payload, Span: m.Span, Prefix: m.Prefix, Race: m.Race, ID: cmp.Or(m.Id, m.Race, r.Call),
 	}
-	u.Verified = isSender || sealed.isOwnedBy(u.From)
+	u.Verified = (isSender && len(m.Prefix) == 0) || sealed.isOwnedBy(u.From)
 	// Rerouting can take a message past two nodes that intercept, so it must be one that may repeat.
 	isQuery := m.Id != 0 && !r.Exact && m.Race == 0 && len(m.Guid) == 0
 	u.Interceptable = isQuery && !at.Root && u.From != c.cfg.Self
@@ -207,7 +207,7 @@ func (c *Carrier) checkOrigin(r *wire.Routed, m *wire.AppMessage) error {
 		call, key = m.Race, m.Guid
 	}
 	if rec.Network != c.cfg.Network || rec.Call != call || !bytes.Equal(rec.Key, key) ||
-		rec.App != m.App || !bytes.Equal(rec.PayloadHash, hash(m.Payload)) {
+		rec.App != m.App || !rec.Covers(m.Scope()) || !bytes.Equal(rec.PayloadHash, hash(m.Payload)) {
 		return fmt.Errorf("origin record of another message")
 	}
 	return nil

@@ -25,15 +25,11 @@ func (c *Carrier) OnReply(e env.Env, r *wire.Routed) {
 	if s == nil {
 		return // the send has already ended
 	}
-	body, isGenuine := s.seal.openReply(r.Body)
-	switch {
-	case r.Refusal == wire.Refusal_REFUSAL_NONE && isGenuine:
-		c.complete(e, s, r, body)
+	if r.Refusal == wire.Refusal_REFUSAL_NONE {
+		c.complete(e, s, r)
 		return
-	case r.Refusal == wire.Refusal_REFUSAL_NONE: // The direct copy will get the true reply.
-		e.Emit(&env.Dropped{Why: "message: forged reply"})
-		return
-	case r.Refusal == wire.Refusal_REFUSAL_NO_HANDLER && !isGenuine:
+	}
+	if _, ok := s.seal.open(sealedRefusal, r.Body); !ok && r.Refusal == wire.Refusal_REFUSAL_NO_HANDLER {
 		// The node may have lost the feature wire.Sealing. Its hello has its current record.
 		e.Post(&env.Probe{Peer: s.destination(), Use: wire.Use_USE_NONE, For: env.Messages})
 	}
@@ -100,7 +96,12 @@ func (c *Carrier) dropAttempt(s *send, call env.Call, indeterminate bool) {
 }
 
 // complete ends a send with the application's reply r, unless that declines the message.
-func (c *Carrier) complete(e env.Env, s *send, r *wire.Routed, body []byte) {
+func (c *Carrier) complete(e env.Env, s *send, r *wire.Routed) {
+	body, ok := s.seal.open(sealedReply, r.Body)
+	if !ok { // The direct copy will get the true reply.
+		e.Emit(&env.Dropped{Why: "message: forged reply"})
+		return
+	}
 	m, err := wire.Unpack(body, new(wire.AppReply))
 	if err == nil && m.Declined && s.mayDecline(r) {
 		c.onDeclined(e, s, r)
@@ -181,9 +182,6 @@ func (c *Carrier) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
 	}
 	if s.failOneCopy(r) {
 		return
-	}
-	if c.mustGoDirect(s) && why == wire.Refusal_REFUSAL_NO_ROUTE {
-		s.reason = reasonNotDirect
 	}
 	indeterminate := r.Resent || s.attemptOf(call).copyIndeterminate
 	c.dropAttempt(s, call, indeterminate)

@@ -251,7 +251,7 @@ func (c *Carrier) envelope(e env.Env, s *send, key idspace.ID) *wire.Routed {
 		body.Guid, body.Via = s.Key[:], packPath(s.to.Via)
 	}
 	if s.Signed || (s.seal.box != nil && !c.cfg.Sealer.IsOwnKey()) {
-		body.Origin = c.sign(e, s, uint64(s.call), key)
+		body.Origin = c.sign(e, body, uint64(s.call), key)
 	}
 	c.sealMessage(s.seal, body)
 	return &wire.Routed{
@@ -281,9 +281,9 @@ func milliseconds(d time.Duration) uint32 {
 	return uint32(min(max(d.Milliseconds(), 0), math.MaxUint32))
 }
 
-func (c *Carrier) sign(e env.Env, s *send, call uint64, key idspace.ID) *wire.SignedRecord {
+func (c *Carrier) sign(e env.Env, m *wire.AppMessage, call uint64, key idspace.ID) *wire.SignedRecord {
 	payload, err := proto.MarshalOptions{Deterministic: true}.Marshal(&wire.MessageRecord{
-		Network: c.cfg.Network, Call: call, Key: key[:], App: s.App, PayloadHash: hash(s.Payload),
+		Network: c.cfg.Network, Call: call, Key: key[:], App: m.App, PayloadHash: hash(m.Payload), Scope: m.Scope(),
 	})
 	if err != nil {
 		panic(fmt.Sprintf("messages: packing an origin record: %v", err)) // OnSend has validated App
@@ -340,6 +340,10 @@ func (c *Carrier) remove(e env.Env, s *send) {
 func (c *Carrier) deliver(e env.Env, s *send, status env.Status) {
 	o := &env.Outcome{Call: s.Call, Status: status, Replica: s.to, Ways: s.traces, Error: s.reason}
 	switch status {
+	case env.NoRoute:
+		if c.mustGoDirect(s) {
+			o.Error = reasonNotDirect
+		}
 	case env.Busy:
 		o.PeerBusy, o.Declined = s.peerBusy, s.declined
 		o.RetryAfter = cmp.Or(s.retryAfter, c.Router.RetryAfter(e))

@@ -112,6 +112,10 @@ func (c *Carrier) sendPoll(e env.Env, s *send) {
 		BodyKind: wire.BodyKind_BODY_MESSAGE, Body: wire.Pack(&wire.AppMessage{App: pollApp, Payload: c.encodePoll(e, s)}),
 		DeadlineMs: milliseconds(pollTimeout),
 	}
+	if c.mustGoDirect(s) {
+		c.Router.RouteDirect(e, r)
+		return
+	}
 	if r.Exact && key != c.cfg.Self && (p.misses == 1 || unanswered) && !p.direct { // A hop may be at fault.
 		p.direct = true
 		c.Router.RouteVia(e, r, key)

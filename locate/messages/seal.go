@@ -38,10 +38,12 @@ type seal struct {
 	context []byte
 }
 
-// The first byte of a box's content. Without it, a message could be returned as its own reply.
+// The first byte of a box's content. Without it, a message could be returned as its own reply,
+// and a refusal as an empty reply.
 const (
 	sealedMessage byte = iota
 	sealedReply
+	sealedRefusal
 )
 
 // contextSize is the number of bytes of a hash that tie a box to its call.
@@ -58,30 +60,22 @@ func (c *Carrier) newSeal(box env.Box, call uint64, from, to idspace.ID, m *wire
 	return seal{box, sum[:contextSize]}
 }
 
-func (s seal) close(direction byte, content []byte) []byte {
-	return s.box.Seal(slices.Concat([]byte{direction}, s.context, content))
+func (s seal) close(kind byte, content []byte) []byte {
+	if s.box == nil {
+		return content
+	}
+	return s.box.Seal(slices.Concat([]byte{kind}, s.context, content))
 }
 
-func (s seal) open(direction byte, sealed []byte) (content []byte, ok bool) {
+func (s seal) open(kind byte, sealed []byte) (content []byte, ok bool) {
+	if s.box == nil {
+		return sealed, true
+	}
 	b, ok := s.box.Open(sealed)
-	if !ok || len(b) <= contextSize || b[0] != direction || !slices.Equal(b[1:1+contextSize], s.context) {
+	if !ok || len(b) <= contextSize || b[0] != kind || !slices.Equal(b[1:1+contextSize], s.context) {
 		return nil, false
 	}
 	return b[1+contextSize:], true
-}
-
-func (s seal) closeReply(body []byte) []byte {
-	if s.box == nil {
-		return body
-	}
-	return s.close(sealedReply, body)
-}
-
-func (s seal) openReply(body []byte) (content []byte, ok bool) {
-	if s.box == nil {
-		return body, true
-	}
-	return s.open(sealedReply, body)
 }
 
 func (s seal) isOwnedBy(node idspace.ID) bool { return s.box != nil && s.box.Owner() == node }
@@ -98,9 +92,10 @@ func (c *Carrier) sealFor(s *send, to idspace.ID) seal {
 	return c.newSeal(c.cfg.Sealer.To(to, s.to.Record), uint64(s.call), c.cfg.Self, to, m)
 }
 
-// mustGoDirect reports whether the current attempt is private, but could not be sealed.
+// mustGoDirect reports whether the current attempt is private, but could not be sealed. Its
+// polls and its cancellation then go directly too, because the call number gives access to the reply.
 func (c *Carrier) mustGoDirect(s *send) bool {
-	return s.Private && s.seal.box == nil && s.destination() != c.cfg.Self
+	return s.Private && s.seal.box == nil && s.destination() != c.cfg.Self && !s.destination().IsZero()
 }
 
 // sealMessage moves the payload of m into a box, with its signature, which has the payload's hash.
@@ -125,11 +120,8 @@ func (c *Carrier) openMessage(r *wire.Routed, m *wire.AppMessage, at routing.At)
 		return seal{}, errBadSeal
 	}
 	s := c.newSeal(c.cfg.Sealer.From(m.SealKey), r.Call, c.origin(r), c.cfg.Self, m)
-	if s.box == nil {
-		return seal{}, errBadSeal
-	}
 	packed, ok := s.open(sealedMessage, m.Sealed)
-	if !ok {
+	if !ok || s.box == nil {
 		return seal{}, errBadSeal
 	}
 	content, err := wire.Unpack(packed, new(wire.AppMessage))

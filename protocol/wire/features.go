@@ -27,3 +27,6 @@ const Required = Brief | LateAcks | ConfirmedStreams | SharedSecrets | ClientMul
 
 // Features is the set of features that this node advertises.
 const Features = Required | Sealing
+
+// Has reports whether the node advertises f. r may be nil.
+func (r *NodeRecord) Has(f Feature) bool { return Feature(r.GetFeatures())&f == f }

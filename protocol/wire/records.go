@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -237,3 +238,16 @@ func signedInLocateReply(m *Routed) ([]*SignedRecord, error) {
 
 // NeedsRouters reports whether the node is a client or an interim member. r may be nil.
 func (r *NodeRecord) NeedsRouters() bool { return r.GetClient() || r.GetInterim() }
+
+// Scope returns the value of MessageRecord.scope for a routed message.
+func (m *AppMessage) Scope() []byte {
+	return append([]byte{0}, Pack(&AppMessage{Guid: m.Guid, Id: m.Id, Prefix: m.Prefix})...)
+}
+
+// Scope returns the value of MessageRecord.scope for a multicast.
+func (m *Multicast) Scope() []byte { return []byte{1, byte(m.Digits)} }
+
+// Covers reports whether r is valid for a message with the given scope.
+func (r *MessageRecord) Covers(scope []byte) bool {
+	return len(r.Scope) == 0 || bytes.Equal(r.Scope, scope)
+}

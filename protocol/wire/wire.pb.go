@@ -1527,12 +1527,14 @@ func (x *BatchPart) GetLatencyUs() uint64 {
 // MessageRecord authenticates the sender of an application message. The sender signs one only if
 // the application requests it.
 type MessageRecord struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`
-	Call          uint64                 `protobuf:"fixed64,2,opt,name=call,proto3" json:"call,omitempty"`
-	Key           []byte                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
-	App           string                 `protobuf:"bytes,4,opt,name=app,proto3" json:"app,omitempty"`
-	PayloadHash   []byte                 `protobuf:"bytes,5,opt,name=payload_hash,json=payloadHash,proto3" json:"payload_hash,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Network     string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`
+	Call        uint64                 `protobuf:"fixed64,2,opt,name=call,proto3" json:"call,omitempty"`
+	Key         []byte                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	App         string                 `protobuf:"bytes,4,opt,name=app,proto3" json:"app,omitempty"`
+	PayloadHash []byte                 `protobuf:"bytes,5,opt,name=payload_hash,json=payloadHash,proto3" json:"payload_hash,omitempty"`
+	// What else the signature covers. The receiver compares it, unless it is empty.
+	Scope         []byte `protobuf:"bytes,6,opt,name=scope,proto3" json:"scope,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1598,6 +1600,13 @@ func (x *MessageRecord) GetApp() string {
 func (x *MessageRecord) GetPayloadHash() []byte {
 	if x != nil {
 		return x.PayloadHash
+	}
+	return nil
+}
+
+func (x *MessageRecord) GetScope() []byte {
+	if x != nil {
+		return x.Scope
 	}
 	return nil
 }
@@ -8027,13 +8036,14 @@ const file_wire_proto_rawDesc = "" +
 	"\x05lists\x18\x02 \x03(\fR\x05lists\x12\x15\n" +
 	"\x06left_s\x18\x03 \x01(\rR\x05leftS\x12\x1d\n" +
 	"\n" +
-	"latency_us\x18\x04 \x01(\x04R\tlatencyUs\"\x84\x01\n" +
+	"latency_us\x18\x04 \x01(\x04R\tlatencyUs\"\x9a\x01\n" +
 	"\rMessageRecord\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
 	"\x04call\x18\x02 \x01(\x06R\x04call\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12\x10\n" +
 	"\x03app\x18\x04 \x01(\tR\x03app\x12!\n" +
-	"\fpayload_hash\x18\x05 \x01(\fR\vpayloadHash\"\xdf\x01\n" +
+	"\fpayload_hash\x18\x05 \x01(\fR\vpayloadHash\x12\x14\n" +
+	"\x05scope\x18\x06 \x01(\fR\x05scope\"\xdf\x01\n" +
 	"\x05Hello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1a\n" +
 	"\bfeatures\x18\x02 \x01(\x04R\bfeatures\x12\x18\n" +

@@ -50,7 +50,7 @@ func (c *Caster) originMatches(e env.Env, s *multicastState) bool {
 	rec, err := a.Origin.Origin()
 	hash := sha256.Sum256(a.Payload)
 	if err == nil && rec.Network == c.cfg.Network && rec.Call == m.Call && bytes.Equal(rec.Key, m.Prefix) &&
-		rec.App == a.App && bytes.Equal(rec.PayloadHash, hash[:]) {
+		rec.App == a.App && rec.Covers(m.Scope()) && bytes.Equal(rec.PayloadHash, hash[:]) {
 		return true
 	}
 	e.Emit(&env.Dropped{Why: "multicast: origin record of another message", Peer: s.payer})

@@ -55,7 +55,7 @@ func (c *Caster) OnRequest(e env.Env, r *env.MulticastRequest) {
 func (c *Caster) sign(e env.Env, m *wire.Multicast, a *wire.Announcement) *wire.SignedRecord {
 	hash := sha256.Sum256(a.Payload)
 	payload, err := proto.MarshalOptions{Deterministic: true}.Marshal(&wire.MessageRecord{
-		Network: c.cfg.Network, Call: m.Call, Key: m.Prefix, App: a.App, PayloadHash: hash[:],
+		Network: c.cfg.Network, Call: m.Call, Key: m.Prefix, App: a.App, PayloadHash: hash[:], Scope: m.Scope(),
 	})
 	if err != nil {
 		panic(fmt.Sprintf("multicast: packing an origin: %v", err)) // the public API has validated the strings

@@ -83,7 +83,7 @@ func (s *Service) handle(ctx context.Context, in overlay.Inbound) ([]byte, error
 		return nil, errors.Join(err, overlay.ErrNoHandler)
 	}
 	g, age, err := s.cache.Get(ctx, idspace.Hash(wire.Pack(m)).String(), maxAge, func(ctx context.Context) (overlay.Gathered, error) {
-		return s.node.Gather(ctx, to, m.App, m.Payload)
+		return s.node.Gather(overlay.Public(ctx), to, m.App, m.Payload) // The question is not its own.
 	})
 	if err != nil {
 		return nil, err

@@ -38,12 +38,12 @@ type Sealer struct {
 // NewSealer returns the Sealer of the node with the given key.
 func NewSealer(key crypto.PrivKey, book *Book) (*Sealer, error) {
 	seed, err := key.Raw()
-	s := &Sealer{derived: key.Type() != crypto.Ed25519, book: book}
-	if err == nil && s.derived {
-		seed, err = hkdf.Key(sha256.New, seed, nil, "tapestry seal key", ed25519.SeedSize)
+	s := &Sealer{derived: err != nil || key.Type() != crypto.Ed25519, book: book}
+	if err != nil { // The key cannot be exported.
+		seed = []byte(rand.Text())
 	}
-	if err != nil {
-		return nil, err
+	if s.derived {
+		seed, _ = hkdf.Key(sha256.New, seed, nil, "tapestry seal key", ed25519.SeedSize) // The size is valid.
 	}
 	seed = seed[:ed25519.SeedSize]
 	s.public = ed25519.NewKeyFromSeed(seed).Public().(ed25519.PublicKey)
@@ -65,7 +65,7 @@ func (s *Sealer) To(node idspace.ID, signed *wire.SignedRecord) env.Box {
 	if record == nil {
 		record, _ = signed.Node() // Without a record, there is no feature either.
 	}
-	if wire.Feature(record.GetFeatures())&wire.Sealing == 0 || record.ID() != node {
+	if !record.Has(wire.Sealing) || record.ID() != node {
 		return nil
 	}
 	if len(record.SealKey) > 0 {
