@@ -14,6 +14,9 @@ import (
 // ExpiringApp is the only application whose objects can have deadlines.
 const ExpiringApp = "providers"
 
+// deadlinePages is the prefix of the log of deadlines.
+const deadlinePages = "/deadlines/"
+
 // A deadline is the Unix time, in seconds, at which an object expires, or one of these constants.
 type deadline uint32
 
@@ -75,7 +78,9 @@ func (j *Journal) deadlinesError(action string, err error) error {
 
 // Expired returns the objects of ExpiringApp whose deadlines have passed. They may include some
 // whose publish has failed.
-func (j *Journal) Expired(now time.Time) []idspace.ID { return j.deadlines.due(now) }
+func (j *Journal) Expired(now time.Time) []idspace.ID {
+	return j.deadlines.matching(func(d deadline) bool { return d.passed(now) })
+}
 
 // The following methods require objects of ExpiringApp. Pin or SetDeadline must precede each
 // publish.
@@ -130,6 +135,8 @@ func (e *Entries) updateDeadlines(ctx context.Context, next func(deadline, State
 	return e.journal.deadlinesError("writing", e.journal.deadlines.update(ctx, changes))
 }
 
+// forgetDeadlines needs no write: LoadDeadlines skips the objects that are not published, and a
+// later publish appends a new entry first.
 func (e *Entries) forgetDeadlines() {
 	for _, key := range e.keys {
 		if key.App == ExpiringApp {

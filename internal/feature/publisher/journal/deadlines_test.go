@@ -174,7 +174,7 @@ func TestDamagedDeadlinesCanBeDiscarded(t *testing.T) {
 	store, ctx := memory(), t.Context()
 	j, _ := openAt(t, store, epoch)
 	e := j.Lock(expiringKeys(0, 1)...)
-	if err := errors.Join(e.SetDeadline(ctx, epoch), e.MarkPublished(ctx), j.store.Put(ctx, pageKey(1), []byte("garbage"))); err != nil {
+	if err := errors.Join(e.SetDeadline(ctx, epoch), e.MarkPublished(ctx), j.store.Put(ctx, j.deadlines.pageKey(1), []byte("garbage"))); err != nil {
 		t.Fatal(err)
 	}
 	if err := open(t, store).LoadDeadlines(ctx, newRecords(), epoch); err == nil || !strings.Contains(err.Error(), "without WithProvideTTL") {

@@ -32,7 +32,7 @@ type Journal struct {
 	store  datastore.Batching // namespaced by prefix
 	prefix datastore.Key
 
-	deadlines *deadlineLog
+	deadlines *guidLog[deadline]
 
 	mu       sync.Mutex
 	locked   map[idspace.ID]bool // objects held by an Entries, in any application
@@ -61,7 +61,7 @@ func Open(ctx context.Context, store datastore.Batching, network string, self id
 		locked: map[idspace.ID]bool{}, index: newIndex(), unconfirmed: map[pointers.Key]bool{},
 		dirty: map[*segment]bool{}, tally: tally{uncertain: map[datastore.Key]bool{}},
 	}
-	j.deadlines = newDeadlineLog(j.store)
+	j.deadlines = newLog[deadline](j.store, deadlinePages, "start once without WithProvideTTL to discard all deadlines")
 	j.unlocked = sync.NewCond(&j.mu)
 	if err := j.checkVersion(ctx); err != nil {
 		return nil, nil, err

@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-datastore/query"
@@ -20,10 +19,8 @@ import (
 )
 
 const (
-	// deadlinePages is the prefix of the log's values.
-	deadlinePages = "/deadlines/"
-	// deadlineSize is the size of an entry: a GUID and a deadline.
-	deadlineSize = idspace.Size + 4
+	// entrySize is the size of an entry: a GUID and a value.
+	entrySize = idspace.Size + 4
 	// maxPageEntries is the number of entries in a full page.
 	maxPageEntries = 10_000
 	// maxDeletions is the number of pages that are deleted in one batch.
@@ -34,16 +31,18 @@ const (
 	minCompaction = 8 << 10
 )
 
-// A deadlineLog is a persistent map from objects to deadlines. Changes are appended as numbered
-// pages, so announcing a million objects again takes a hundred writes, and rewrites no segment. The
-// latest entry of an object applies. It is safe for concurrent use.
-type deadlineLog struct {
+// A guidLog is a persistent map from objects to small values. Changes are appended as numbered
+// pages, so changing a million objects takes a hundred writes, and rewrites no segment. The latest
+// entry of an object applies. It is safe for concurrent use.
+type guidLog[V ~uint32] struct {
 	store   datastore.Batching
+	prefix  string      // of the pages
+	remedy  string      // for a damaged page, besides a restore
 	failing atomic.Bool // the latest flush has failed
 
 	mu      sync.Mutex
-	current map[idspace.ID]deadline // no zero values
-	dirty   map[idspace.ID]bool     // objects whose latest entries may differ from current
+	current map[idspace.ID]V    // no zero values
+	dirty   map[idspace.ID]bool // objects whose latest entries may differ from current
 
 	writes   job.Mutex // held during writes; guards the fields below
 	next     uint64    // the number of the next page
@@ -52,29 +51,29 @@ type deadlineLog struct {
 	obsolete []uint64  // the numbers of the pages that await deletion, ascending
 }
 
-func newDeadlineLog(store datastore.Batching) *deadlineLog {
-	return &deadlineLog{store: store, current: map[idspace.ID]deadline{}, dirty: map[idspace.ID]bool{}, writes: job.NewMutex()}
+func newLog[V ~uint32](store datastore.Batching, prefix, remedy string) *guidLog[V] {
+	return &guidLog[V]{store: store, prefix: prefix, remedy: remedy, current: map[idspace.ID]V{}, dirty: map[idspace.ID]bool{}, writes: job.NewMutex()}
 }
 
-func pageKey(number uint64) datastore.Key {
-	return datastore.RawKey(fmt.Sprintf("%s%016x", deadlinePages, number))
+func (l *guidLog[V]) pageKey(number uint64) datastore.Key {
+	return datastore.RawKey(fmt.Sprintf("%s%016x", l.prefix, number))
 }
 
 // load reads the entries of the wanted objects.
-func (l *deadlineLog) load(ctx context.Context, wanted func(idspace.ID) bool) error {
-	for page, err := range datastore.QueryIter(ctx, l.store, query.Query{Prefix: deadlinePages, Orders: []query.Order{query.OrderByKey{}}}) {
+func (l *guidLog[V]) load(ctx context.Context, wanted func(idspace.ID) bool) error {
+	for page, err := range datastore.QueryIter(ctx, l.store, query.Query{Prefix: l.prefix, Orders: []query.Order{query.OrderByKey{}}}) {
 		if err != nil {
 			return err
 		}
 		at := datastore.NewKey(page.Key)
 		number, keyErr := strconv.ParseUint(at.BaseNamespace(), 16, 64)
 		entries, err := unseal(at, page.Value)
-		if keyErr != nil || err != nil || len(entries)%deadlineSize != 0 {
-			return fmt.Errorf("%s is damaged; restore the datastore, or start once without WithProvideTTL to discard all deadlines", at)
+		if keyErr != nil || err != nil || len(entries)%entrySize != 0 {
+			return fmt.Errorf("%s is damaged; restore the datastore, or %s", at, l.remedy)
 		}
-		for entry := range slices.Chunk(entries, deadlineSize) {
+		for entry := range slices.Chunk(entries, entrySize) {
 			if guid := idspace.ID(entry); wanted(guid) {
-				l.set(guid, deadline(binary.BigEndian.Uint32(entry[idspace.Size:])))
+				l.set(guid, V(binary.BigEndian.Uint32(entry[idspace.Size:])))
 			}
 		}
 		l.pages = append(l.pages, number)
@@ -84,43 +83,42 @@ func (l *deadlineLog) load(ctx context.Context, wanted func(idspace.ID) bool) er
 	return nil
 }
 
-func (l *deadlineLog) set(guid idspace.ID, d deadline) {
-	if d == unset {
+func (l *guidLog[V]) set(guid idspace.ID, d V) {
+	if d == 0 {
 		delete(l.current, guid)
 	} else {
 		l.current[guid] = d
 	}
 }
 
-func (l *deadlineLog) get(guid idspace.ID) deadline {
+func (l *guidLog[V]) get(guid idspace.ID) V {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.current[guid]
 }
 
-// forget deletes the deadline of an object that is no longer published. That needs no write,
-// because load skips such objects, and a later publish appends a new entry first.
-func (l *deadlineLog) forget(guid idspace.ID) {
+// forget deletes a value without a write, for an object that the next load will not want.
+func (l *guidLog[V]) forget(guid idspace.ID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.current, guid)
 }
 
-// due returns the objects whose deadlines have passed.
-func (l *deadlineLog) due(now time.Time) (guids []idspace.ID) {
+// matching returns the objects whose values satisfy match.
+func (l *guidLog[V]) matching(match func(V) bool) (guids []idspace.ID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for guid, d := range l.current { // unordered: the result is a set
-		if d.passed(now) {
+		if match(d) {
 			guids = append(guids, guid)
 		}
 	}
 	return guids
 }
 
-// update persists new deadlines. If that fails, the old ones remain. Concurrent calls, which must
+// update persists new values. If that fails, the old ones remain. Concurrent calls, which must
 // be for different objects, share a write.
-func (l *deadlineLog) update(ctx context.Context, changes map[idspace.ID]deadline) error {
+func (l *guidLog[V]) update(ctx context.Context, changes map[idspace.ID]V) error {
 	if l.failing.Load() { // Do not accumulate dirty objects while the disk is full.
 		if err := l.flush(ctx); err != nil {
 			return err
@@ -135,10 +133,10 @@ func (l *deadlineLog) update(ctx context.Context, changes map[idspace.ID]deadlin
 }
 
 // swap applies changes in memory, and returns those that undo them.
-func (l *deadlineLog) swap(changes map[idspace.ID]deadline) map[idspace.ID]deadline {
+func (l *guidLog[V]) swap(changes map[idspace.ID]V) map[idspace.ID]V {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	old := make(map[idspace.ID]deadline, len(changes))
+	old := make(map[idspace.ID]V, len(changes))
 	for guid, d := range changes { // unordered: objects are independent
 		if was := l.current[guid]; was != d {
 			old[guid] = was
@@ -149,8 +147,8 @@ func (l *deadlineLog) swap(changes map[idspace.ID]deadline) map[idspace.ID]deadl
 	return old
 }
 
-// flush persists the deadlines of the dirty objects.
-func (l *deadlineLog) flush(ctx context.Context) error {
+// flush persists the values of the dirty objects.
+func (l *guidLog[V]) flush(ctx context.Context) error {
 	l.writes.Lock()
 	defer l.writes.Unlock()
 	l.mu.Lock()
@@ -167,15 +165,15 @@ func (l *deadlineLog) flush(ctx context.Context) error {
 	return err
 }
 
-// append writes the current deadlines of guids. The number of a page that fails is used again, so
+// append writes the current values of guids. The number of a page that fails is used again, so
 // the next page replaces whatever has reached the disk.
-func (l *deadlineLog) append(ctx context.Context, guids []idspace.ID) error {
+func (l *guidLog[V]) append(ctx context.Context, guids []idspace.ID) error {
 	for some := range slices.Chunk(guids, maxPageEntries) {
 		var entries []byte
 		for _, guid := range some {
 			entries = binary.BigEndian.AppendUint32(append(entries, guid[:]...), uint32(l.get(guid)))
 		}
-		at := pageKey(l.next)
+		at := l.pageKey(l.next)
 		if err := errors.Join(l.store.Put(ctx, at, seal(at, entries)), l.store.Sync(ctx, at)); err != nil {
 			return err
 		}
@@ -187,15 +185,15 @@ func (l *deadlineLog) append(ctx context.Context, guids []idspace.ID) error {
 }
 
 // compact replaces the log by its contents once it is twice as large. It appends before it deletes,
-// so a crash at any point changes no deadline. Failures leave at most one additional copy.
-func (l *deadlineLog) compact(ctx context.Context) error {
+// so a crash at any point changes no value. Failures leave at most one additional copy.
+func (l *guidLog[V]) compact(ctx context.Context) error {
 	l.writes.Lock()
 	defer l.writes.Unlock()
 	if err := l.deleteObsolete(ctx); err != nil {
 		return err
 	}
 	l.mu.Lock()
-	if l.size <= 2*deadlineSize*len(l.current)+minCompaction {
+	if l.size <= 2*entrySize*len(l.current)+minCompaction {
 		l.mu.Unlock()
 		return nil
 	}
@@ -214,11 +212,11 @@ func (l *deadlineLog) compact(ctx context.Context) error {
 	return errors.Join(err, l.deleteObsolete(ctx))
 }
 
-func (l *deadlineLog) deleteObsolete(ctx context.Context) error {
+func (l *guidLog[V]) deleteObsolete(ctx context.Context) error {
 	for numbers := range slices.Chunk(l.obsolete, maxDeletions) {
 		var deletions []change
 		for _, number := range numbers {
-			deletions = append(deletions, change{key: pageKey(number)})
+			deletions = append(deletions, change{key: l.pageKey(number)})
 		}
 		if err := apply(ctx, l.store, deletions); err != nil {
 			return err
@@ -230,9 +228,9 @@ func (l *deadlineLog) deleteObsolete(ctx context.Context) error {
 }
 
 // discard deletes all pages, without reading them.
-func (l *deadlineLog) discard(ctx context.Context) error {
+func (l *guidLog[V]) discard(ctx context.Context) error {
 	var deletions []change
-	for page, err := range datastore.QueryIter(ctx, l.store, query.Query{Prefix: deadlinePages, KeysOnly: true, Orders: []query.Order{query.OrderByKey{}}}) {
+	for page, err := range datastore.QueryIter(ctx, l.store, query.Query{Prefix: l.prefix, KeysOnly: true, Orders: []query.Order{query.OrderByKey{}}}) {
 		if err != nil {
 			return err
 		}
