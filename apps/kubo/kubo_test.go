@@ -105,6 +105,10 @@ func (f *fake) RoundTrip(r *http.Request) (*http.Response, error) {
 	case "/api/v0/key/sign":
 		return f.sign(r)
 	case "/api/v0/pin/ls":
+		if r.URL.Query().Get("offline") != "true" { // Kubo would wait for a block that it has lost.
+			<-r.Context().Done()
+			return nil, r.Context().Err()
+		}
 		if r.URL.Query().Get("type") != "recursive" {
 			return f.list(pinLine, nil), nil
 		}

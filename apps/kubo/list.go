@@ -25,10 +25,14 @@ var Strategies = []string{"all", "pinned", "roots"}
 // listCommands maps each strategy to the commands that list its CIDs. Pinned content comes first,
 // so that it has priority if the overlay cannot accept everything.
 var listCommands = map[string][]string{
-	"all":    {"pin/ls?type=recursive&stream=true", "pin/ls?type=direct&stream=true", "refs/local"},
-	"pinned": {"pin/ls?type=recursive&stream=true", "pin/ls?type=direct&stream=true", "pin/ls?type=indirect&stream=true"},
-	"roots":  {"pin/ls?type=recursive&stream=true", "pin/ls?type=direct&stream=true"},
+	"all":    {listPins + "recursive", listPins + "direct", "refs/local"},
+	"pinned": {listPins + "recursive", listPins + "direct", listPins + "indirect"},
+	"roots":  {listPins + "recursive", listPins + "direct"},
 }
+
+// listPins, followed by a type, lists pins. Unless it is offline, Kubo asks its peers for a block
+// that it has lost, and waits indefinitely.
+const listPins = "pin/ls?stream=true&offline=true&type="
 
 // listTimeout bounds one listing, which takes minutes for many millions of blocks.
 const listTimeout = time.Hour
