@@ -130,13 +130,13 @@ func writeResults(w http.ResponseWriter, results <-chan batchResult) error {
 }
 
 // parse returns the lookups of a request. The query parameters are those of a single lookup.
-func (b *batches) parse(r *http.Request) (lookups []lookup, _ error) {
+func (b *batches) parse(r *http.Request) (lookups []lookup, err error) {
 	var q ObjectsRequest
 	if err := readJSON(r, &q, maxBatch, true); err != nil {
 		return nil, fmt.Errorf("%w: want {\"objects\": [\"…\", \"…\"]} with up to %d objects", err, maxBatch)
 	}
-	if q.App == "" {
-		q.App = appOf(r.URL.Query())
+	if q.App, err = appIn(r.URL.Query(), q.App); err != nil {
+		return nil, err
 	}
 	opts, err := locateOptions(r.URL.Query())
 	if err != nil {

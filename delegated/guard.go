@@ -19,15 +19,15 @@ import (
 const (
 	burstSeconds = 4                // a client's burst size, in seconds of its request rate
 	maxClients   = 10_000           // number of clients whose rate limiters are cached
-	maxRateWait  = 10 * time.Second // of a request for a redirect
+	maxRateWait  = 10 * time.Second // of a request that is not impatient
 	largeBodies  = 2                // bodies of the maximum size that one class of clients may have in memory
 )
 
 // guard wraps h with limits on each client's request rate, on the number of requests in flight, and
 // on the size and read time of request bodies. Requests with a valid token have no limit on their
 // rate, and slots of their own, which anonymous clients cannot occupy. A request without a slot
-// gets status 503, unless busy has its route.
-func guard(h, busy *http.ServeMux, cfg Config, hasToken func(*http.Request) bool) (http.Handler, error) {
+// gets status 503, unless busy has its route. Refusals are metered under their route's pattern.
+func guard(h, busy *http.ServeMux, cfg Config, metered meter, hasToken func(*http.Request) bool) (http.Handler, error) {
 	clients, err := lru.New[netip.Prefix, *clientRates](maxClients)
 	if err != nil {
 		return nil, err
@@ -36,29 +36,39 @@ func guard(h, busy *http.ServeMux, cfg Config, hasToken func(*http.Request) bool
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		client := ratesOf(clients, clientOf(r), cfg.Rate)
 		pool, ctx := authenticated, r.Context()
-		patient := isRedirect(h, r) // Its client would not retry.
-		valid, allowed := client.admit(r, hasToken, patient && cfg.Rate == 0)
+		_, pattern := h.Handler(r)
+		refuse := func(status int, why string) {
+			reject := func(w http.ResponseWriter, r *http.Request) { rejectTemporarily(w, r, status, why) }
+			metered.measure(cmp.Or(pattern[strings.IndexByte(pattern, ' ')+1:], "/"), http.HandlerFunc(reject)).ServeHTTP(w, r)
+		}
+		waits := patienceOf(r, pattern)
+		valid, allowed := client.admit(r, hasToken, waits, cfg.Rate == 0)
 		switch {
 		case !allowed:
-			rejectTemporarily(w, r, http.StatusTooManyRequests, fmt.Sprintf("more than %g requests per second", cmp.Or(cfg.Rate, DefaultRate)))
+			refuse(http.StatusTooManyRequests, fmt.Sprintf("more than %g requests per second", cmp.Or(cfg.Rate, DefaultRate)))
 			return
 		case !valid:
 			pool, ctx = anonymous, context.WithValue(ctx, limiterKey{}, client.requests)
 		}
+		if err := checkRoute(h, pattern, r); err != nil {
+			w.Header().Set("Access-Control-Allow-Origin", "*")
+			writeError(w, err)
+			return
+		}
 		for _, slots := range pool.neededBy(r) {
-			if !acquire(ctx, slots, patient && cfg.Requests == DefaultRequests) {
+			if !acquire(ctx, slots, waits != impatient && cfg.Requests == DefaultRequests) {
 				if _, pattern := busy.Handler(r); pattern != "" {
 					busy.ServeHTTP(w, r)
 					return
 				}
-				rejectTemporarily(w, r, http.StatusServiceUnavailable, fmt.Sprintf("too many concurrent requests (limit %d)", cap(slots)))
+				refuse(http.StatusServiceUnavailable, fmt.Sprintf("too many concurrent requests (limit %d)", cap(slots)))
 				return
 			}
 			defer func() { <-slots }()
 		}
 		// net/http needs the original body in r to reject a request without waiting for the rest.
 		limited := r.WithContext(ctx)
-		if pool != authenticated || !isReplacement(h, r) {
+		if pool != authenticated || pattern != replacePattern {
 			body, release := pool.bytes.Open(w, r)
 			defer release()
 			limited.Body = body
@@ -104,17 +114,23 @@ func acquire(ctx context.Context, slots chan struct{}, patient bool) bool {
 	return false
 }
 
-func isRedirect(mux *http.ServeMux, r *http.Request) bool {
-	_, pattern := mux.Handler(r)
-	return pattern == pathsPattern || pattern == nearestPattern
-}
+// A patience says how a request waits for its turn, if its client would not repeat it.
+type patience uint8
 
-func isReplacement(mux *http.ServeMux, r *http.Request) bool {
-	if r.Method != http.MethodPut {
-		return false
+const (
+	impatient patience = iota
+	inTurn             // a request for a redirect
+	whenSpare          // an announcement, which must leave room for its client's lookups
+)
+
+func patienceOf(r *http.Request, pattern string) patience {
+	switch {
+	case pattern == pathsPattern || pattern == nearestPattern:
+		return inTurn
+	case pattern == "/routing/v1/" && r.Method == http.MethodPut:
+		return whenSpare
 	}
-	_, pattern := mux.Handler(r)
-	return pattern == replacePattern
+	return impatient
 }
 
 // clientRates holds the rate limiters of one client.
@@ -143,9 +159,9 @@ func ratesOf(clients lru.Cache[netip.Prefix, *clientRates], client netip.Prefix,
 }
 
 // admit reports whether r has the token, and whether it is within the client's rate. A client that
-// has guessed too often is refused without a look at its token. A patient request waits for its
-// turn.
-func (c *clientRates) admit(r *http.Request, hasToken func(*http.Request) bool, patient bool) (valid, allowed bool) {
+// has guessed too often is refused without a look at its token. A request for a redirect waits
+// only at the default rate.
+func (c *clientRates) admit(r *http.Request, hasToken func(*http.Request) bool, waits patience, isDefault bool) (valid, allowed bool) {
 	switch scheme, _, _ := strings.Cut(strings.TrimSpace(r.Header.Get("Authorization")), " "); {
 	case !strings.EqualFold(scheme, "Bearer"):
 	case c.guesses.Limit() != rate.Inf && c.guesses.Tokens() < 1:
@@ -155,18 +171,21 @@ func (c *clientRates) admit(r *http.Request, hasToken func(*http.Request) bool, 
 	default:
 		c.guesses.Allow()
 	}
-	if !patient {
+	if waits == impatient || (waits == inTurn && !isDefault) {
 		return false, c.requests.Allow()
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), maxRateWait)
 	defer cancel()
+	if waits == whenSpare {
+		return false, awaitRate(context.WithValue(ctx, limiterKey{}, c.requests)) == nil
+	}
 	return false, c.requests.Wait(ctx) == nil
 }
 
 type limiterKey struct{}
 
-// awaitRate waits until a batch may make another lookup. It leaves half of the client's burst to
-// its other requests.
+// awaitRate waits until a batch may make another lookup, or a client another announcement. It
+// leaves half of the client's burst to its other requests.
 func awaitRate(ctx context.Context) error {
 	limiter, limited := ctx.Value(limiterKey{}).(*rate.Limiter)
 	if !limited || limiter.Limit() == rate.Inf {

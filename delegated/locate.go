@@ -59,8 +59,7 @@ const incompleteText = "some stores are distant or have not responded; a lookup 
 
 var pathWithBase64 = regexp.MustCompile(`^(/tapestry/v1/(?:objects|nearest)/)(sha256-[A-Za-z0-9+/]{43}=?)(/watch)?$`)
 
-// withEscapedHashes escapes the slashes of a hash in base64. The path would otherwise be unknown,
-// and its status 404 be taken for an absent object.
+// withEscapedHashes escapes the slashes of a hash in base64. The path would otherwise be unknown.
 func withEscapedHashes(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.Contains(r.URL.Path, "/sha256-") {

@@ -27,7 +27,7 @@ type objects struct {
 
 // ObjectsRequest is the body of a request to publish or withdraw objects.
 type ObjectsRequest struct {
-	App     tapestry.AppID `json:"app"`     // default: tapestry.ProvidersApp
+	App     tapestry.AppID `json:"app"`     // default: the URL's ?app=, or else tapestry.ProvidersApp
 	Objects []string       `json:"objects"` // as for tapestry.ParseGUID, or "./PATH"; at most MaxObjects
 }
 
@@ -173,11 +173,11 @@ func readObjects(r *http.Request) (q ObjectsRequest, guids []tapestry.GUID, name
 	if err := readJSON(r, &q, MaxObjects, true); err != nil {
 		return q, nil, nil, fmt.Errorf("%w: want {\"objects\": [\"…\", \"…\"]}", err)
 	}
-	switch {
-	case len(q.Objects) == 0:
+	if len(q.Objects) == 0 {
 		return q, nil, nil, fmt.Errorf("%w: objects: the list is empty", errRequest)
-	case q.App == "":
-		q.App = tapestry.ProvidersApp
+	}
+	if q.App, err = appIn(r.URL.Query(), q.App); err != nil {
+		return q, nil, nil, err
 	}
 	all, err := parseObjects(r, q.Objects)
 	names = make(map[tapestry.GUID]string, len(all))

@@ -49,6 +49,9 @@ func (r *router) FindProviders(ctx context.Context, c cid.Cid, _ int) (results.R
 	p.ahead = p.Next()
 	if !p.ahead {
 		stop()
+		if p.info.incomplete { // Only stores have been found, and providers may have been missed.
+			return nil, p.info.fail(tapestry.ErrUnknown)
+		}
 		return results.FromSlice[results.Result[types.Record]](nil), nil
 	}
 	if err := p.current.Err; err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/ipfs/boxo/routing/http/server"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/tapestry-dolr/tapestry"
 )
 
@@ -85,7 +86,8 @@ func TestProvidersLookupErrors(t *testing.T) {
 			status int
 			retry  string
 		}{
-			{tapestry.ErrNotFound, 200, ""}, {tapestry.ErrUnknown, 503, "1"}, {tapestry.ErrNotJoined, 503, "1"},
+			{tapestry.ErrNotFound, 200, ""}, {tapestry.ErrUnknown, 503, "1"}, {tapestry.ErrIncomplete, 503, "1"},
+			{tapestry.ErrNotJoined, 503, "1"},
 			{&tapestry.BusyError{RetryAfter: 3 * time.Second}, 503, "3"}, {context.DeadlineExceeded, 504, ""},
 			{&tapestry.LimitError{RetryAfter: time.Minute}, 503, "60"}, {new(tapestry.LimitError), 503, ""},
 			{errors.New("x"), 500, ""},

@@ -49,7 +49,7 @@ type Config struct {
 	Except []tapestry.AppID
 	// Rate is the maximum number of requests per second per client (an IPv4 address or an IPv6 /64).
 	// Bursts of four times that number are allowed. Zero means DefaultRate, no limit on loopback,
-	// and that a request for a redirect waits for its turn.
+	// and that a request for a redirect waits for its turn. An announcement waits at any rate.
 	// A negative value disables the limit; use that behind a proxy that does its own rate limiting.
 	// Requests with the token are not limited.
 	Rate float64
@@ -59,7 +59,8 @@ type Config struct {
 	// Names converts an object name in a URL to a GUID. If nil, tapestry.ParseGUID is used for all
 	// applications. A name that begins with "./" is a path (docs/stores.md), and is not passed to it.
 	Names func(app tapestry.AppID, name string) (tapestry.GUID, error)
-	// Registry receives the Delegated Routing V1 metrics. If nil, no metrics are exported.
+	// Registry receives the metrics of Delegated Routing V1, and of the requests that Rate and
+	// Requests refuse. If nil, no metrics are exported.
 	Registry prometheus.Registerer
 	// Origins has, by application, the base URL to which the client of a path is redirected if no
 	// store has that path.
@@ -119,7 +120,7 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	mux.HandleFunc("POST /tapestry/v1/objects", o.write(o.publish))
 	mux.HandleFunc("POST /tapestry/v1/objects/withdraw", o.write(o.withdraw))
 	mux.HandleFunc("GET /tapestry/v1/node", describeNode(n))
-	guarded, err := guard(mux, o.whenBusy(), cfg, o.hasToken)
+	guarded, err := guard(mux, o.whenBusy(), cfg, metered, o.hasToken)
 	if err != nil {
 		return nil, fmt.Errorf("delegated: %w", err)
 	}

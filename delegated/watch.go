@@ -19,6 +19,8 @@ const (
 	maxWatches = 256
 	// watchTimeout ends a watch, so that a client that has vanished frees its slot.
 	watchTimeout = 10 * time.Minute
+	// keepAliveInterval is well below the idle timeouts of common proxies and load balancers.
+	keepAliveInterval = 15 * time.Second
 )
 
 // watches serves /tapestry/v1/objects/{object}/watch.
@@ -55,9 +57,17 @@ func (s *watches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), watchTimeout)
 	defer cancel()
 	defer context.AfterFunc(s.shutdownOf(r), cancel)()
-	out, started := http.NewResponseController(w), false
-	extend := func() { _ = out.SetWriteDeadline(time.Now().Add(writeTimeout)) } // Some writers have no deadlines.
-	defer extend()
+	out, started := &lineWriter{w: w}, false
+	keepAlive := job.NewGroup()
+	keepAlive.Go(func() {
+		for job.Sleep(keepAlive.Context(), keepAliveInterval) {
+			if out.write(nil) != nil {
+				cancel()
+			}
+		}
+	})
+	defer out.finish()
+	defer keepAlive.Stop()
 	var last []tapestry.Replica
 	for replicas, err := range s.node.WatchObject(job.AsInternal(ctx), q.guid, q.app, q.opts...) {
 		reply := ReplicasReply{GUID: q.guid, Replicas: []Replica{}}
@@ -73,16 +83,56 @@ func (s *watches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			continue
 		}
+		if !started {
+			w.Header().Set("Content-Type", typeNDJSON)
+			w.Header().Set("Cache-Control", "no-store")
+		}
 		started, last = true, replicas
-		w.Header().Set("Content-Type", typeNDJSON)
-		w.Header().Set("Cache-Control", "no-store")
 		for _, replica := range replicas {
 			reply.Replicas = append(reply.Replicas, q.replicaOf(replica))
 		}
-		extend()
-		if json.NewEncoder(w).Encode(reply) != nil || out.Flush() != nil || r.Method == http.MethodHead {
+		line, _ := json.Marshal(reply) // cannot fail
+		if out.write(append(line, '\n')) != nil || r.Method == http.MethodHead {
 			return
 		}
+	}
+}
+
+// A lineWriter writes the lines of a watch, and keep-alives between them. A keep-alive is a space
+// that begins the next line, because an empty line would fail the clients that parse each line.
+type lineWriter struct {
+	w http.ResponseWriter
+
+	mu     sync.Mutex
+	last   []byte // the latest line
+	padded bool   // a keep-alive has followed it
+}
+
+// write sends a line or, if that is nil and not the first, a keep-alive.
+func (l *lineWriter) write(line []byte) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case line != nil:
+		l.last, l.padded = line, false
+	case l.last == nil:
+		return nil
+	default:
+		line, l.padded = []byte(" "), true
+	}
+	out := http.NewResponseController(l.w)
+	_ = out.SetWriteDeadline(time.Now().Add(writeTimeout)) // Some writers have no deadlines.
+	if _, err := l.w.Write(line); err != nil {
+		return err
+	}
+	return out.Flush()
+}
+
+// finish completes a line that keep-alives have begun, with the latest list. No write may be
+// running.
+func (l *lineWriter) finish() {
+	if l.padded {
+		_ = l.write(l.last) // The client may have gone.
 	}
 }
 

@@ -35,10 +35,13 @@ func TestWatchStreamsChangesUntilShutdown(t *testing.T) {
 		if err := lines.Decode(&reply); err != nil || len(reply.Replicas) != 0 {
 			t.Fatalf("%+v, %v", reply, err)
 		}
-		time.Sleep(3 * time.Minute) // longer than the server's timeouts
-		if err := nodes[1].PublishObject(t.Context(), g, "app"); err != nil {
-			t.Fatal(err)
-		}
+		// The delay exceeds the server's timeouts. The client keeps reading, because a pipe has no
+		// buffer for keep-alives.
+		time.AfterFunc(3*time.Minute, func() {
+			if err := nodes[1].PublishObject(t.Context(), g, "app"); err != nil {
+				t.Error(err)
+			}
+		})
 		if err := lines.Decode(&reply); err != nil || len(reply.Replicas) != 1 || reply.Replicas[0].ID != nodes[1].ID() {
 			t.Fatalf("%+v, %v", reply, err)
 		}

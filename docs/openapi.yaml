@@ -9,9 +9,9 @@ info:
     Later releases may add fields. Errors are plain text. HEAD works wherever GET does. The schema
     of an `application/x-ndjson` stream describes one line.
 
-    An unknown path has status 404, and an unknown method 405. Below `/routing/v1`, which is the
-    [Delegated Routing V1 API](https://specs.ipfs.tech/routing/http-routing-v1/), they have 400
-    and 501.
+    On `--http`, an unknown path has status 400, and so has a query parameter that only other routes
+    take. An unknown method has status 405, or 501 below `/routing/v1`, which is the
+    [Delegated Routing V1 API](https://specs.ipfs.tech/routing/http-routing-v1/).
 
     In a private overlay, status 403 also means that a web page or host name is refused (http.md).
 servers:
@@ -252,6 +252,7 @@ paths:
           description: >-
             The current servers, and another line within a second of each change, or within ten of
             a change in the health of a store. The stream ends after ten minutes, or when the daemon stops; then request it again.
+            Every 15 s, a space is sent as a keep-alive. It begins the next line, so the stream may end with a repetition of its latest list.
           content:
             application/x-ndjson:
               schema: {$ref: "#/components/schemas/Replicas"}
@@ -502,7 +503,7 @@ paths:
   /tapestry/v1/objects:
     post:
       operationId: publishObjects
-      parameters: [*paths]
+      parameters: [*app, *paths]
       tags: [http]
       summary: Publish objects, with the daemon's node as their server.
       security: [{token: []}]
@@ -536,7 +537,7 @@ paths:
   /tapestry/v1/objects/withdraw:
     post:
       operationId: withdrawObjects
-      parameters: [*paths]
+      parameters: [*app, *paths]
       tags: [http]
       summary: Withdraw objects.
       security: [{token: []}]
