@@ -36,6 +36,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/memnet"
 )
 
@@ -95,10 +96,12 @@ func (o *Overlay) Add(zone string, opts ...tapestry.Option) *tapestry.Node {
 }
 
 // Kill stops a node as a power failure would: its peers get no notice, and must detect the failure
-// by timeouts. To stop a node gracefully, use [tapestry.Node.Shutdown].
+// by timeouts. The node writes nothing more to its datastore. To stop a node gracefully, use
+// [tapestry.Node.Shutdown].
 func (o *Overlay) Kill(n *tapestry.Node) {
 	r := o.runOf(n)
 	o.net.Crash(r.index)
+	stack.Of(n).Overlay.ReleaseStore()
 	r.host.Network().Close() // The node would wait for its neighbors to learn that it closes.
 	o.stop(r)
 }

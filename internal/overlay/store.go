@@ -53,8 +53,8 @@ func (n *Node) StopWaitingForStore() { n.store.stopWaiting() }
 // OnStopWaitingForStore calls f after StopWaitingForStore, for other waits for the same disk.
 func (n *Node) OnStopWaitingForStore(f func()) { context.AfterFunc(n.store.waiting, f) }
 
-// ReleaseStore cancels the abandoned operations of the datastore, and waits briefly for them. It
-// reports whether all have ended.
+// ReleaseStore makes all further writes to the datastore fail. It cancels the abandoned operations,
+// waits briefly for them, and reports whether all have ended.
 func (n *Node) ReleaseStore() bool {
 	n.store.cancel()
 	ctx, cancel := context.WithTimeout(context.Background(), storeCloseTimeout)
@@ -63,6 +63,9 @@ func (n *Node) ReleaseStore() bool {
 }
 
 func (s *boundedStore) do(ctx context.Context, op func(context.Context) error) error {
+	if s.open.Err() != nil {
+		return ErrClosed
+	}
 	wait, cancel := job.WithCancelOf(ctx, s.waiting)
 	defer cancel()
 	grace := StoreGrace
