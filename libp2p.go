@@ -118,7 +118,8 @@ func (r *Routing) ProvideMany(ctx context.Context, keys []multihash.Multihash) e
 
 // FindProvidersAsync sends the providers of c on the returned channel as they are found. It closes
 // the channel after count providers (0 means no limit), when the lookup ends or fails, or when ctx
-// is done. The providers' addresses are added to the host's peerstore.
+// is done. If the lookup has run out of time, ctx.Err() is not nil by then. The providers'
+// addresses are added to the host's peerstore.
 //
 // Replies from nearby nodes arrive first. Within a reply, providers are sorted by expected time to
 // a first response: one round trip for a connected host, three for any other. If count is positive
@@ -132,27 +133,7 @@ func (r *Routing) ProvideMany(ctx context.Context, keys []multihash.Multihash) e
 // If a node from [NewRouting] finds nothing before it has reached its seeds, the call waits for
 // them until ctx is done, or without a deadline for [DefaultTimeout] after its lookup has failed.
 func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) <-chan peer.AddrInfo {
-	found := make(chan peer.AddrInfo)
-	go func() {
-		defer close(found)
-		sent := 0
-		for info, err := range r.providers(ctx, c, true, max(count, 0)) {
-			if err != nil {
-				return // The interface cannot report errors; the caller sees the closed channel.
-			}
-			select {
-			case found <- info:
-			case <-ctx.Done():
-				return
-			case <-overlayOf(r.node).Closed():
-				return
-			}
-			if sent++; sent == count {
-				return
-			}
-		}
-	}()
-	return found
+	return sendAll(ctx, r, r.providers(ctx, c, true, max(count, 0)), count)
 }
 
 // FindProviders returns all providers of c, in the order of [Routing.FindProvidersAsync]. Content
@@ -222,16 +203,16 @@ func (r *Routing) providers(ctx context.Context, c cid.Cid, patient bool, count 
 // routingError wraps an error of a Routing method that concerns no particular ID.
 func routingError(op string, err error) error { return &OpError{Op: op, Err: err} }
 
-// StartProviding queues keys to be provided until they are withdrawn, and returns immediately. The
-// queue is processed once the node is a member. Keys that are already provided are skipped, unless
-// force is set.
+// StartProviding queues keys to be provided until they are withdrawn, without waiting for the
+// network. The queue is processed once the node is a member. Keys that are already provided are
+// skipped, unless force is set.
 //
 // Failures are retried with a backoff from one second to one minute. A later call for a key
 // replaces any pending call for that key.
 //
-// With a datastore, [Node.Shutdown] and [Node.Close] persist the keys that are still queued and fit
-// into Limits.Published, or return an error. A crash loses them; [Routing.ProvideMany] returns only
-// after its keys are safe.
+// With a datastore, the call returns when the keys are durable, so they survive a crash. That takes
+// one synced write for up to 10,000 keys, which concurrent calls share; pass many keys per call. If
+// the error is [ErrDatastore], the keys are queued, but a restart may lose them.
 func (r *Routing) StartProviding(force bool, keys ...multihash.Multihash) error {
 	if force {
 		return r.order(publisher.PublishAgain, keys)
@@ -239,11 +220,10 @@ func (r *Routing) StartProviding(force bool, keys ...multihash.Multihash) error 
 	return r.order(publisher.Publish, keys)
 }
 
-// StopProviding queues keys to be withdrawn, and returns immediately. Lookups stop returning this
-// host as soon as the withdrawal completes, without waiting for a record to expire.
+// StopProviding queues keys to be withdrawn, without waiting for the network. Lookups stop
+// returning this host when the withdrawal completes, without waiting for a record to expire.
 //
-// With a datastore, [Node.Shutdown] and [Node.Close] persist the withdrawals that are still queued,
-// or return an error. A crash loses them.
+// With a datastore, the keys are persisted like those of [Routing.StartProviding].
 func (r *Routing) StopProviding(keys ...multihash.Multihash) error {
 	for _, k := range keys {
 		r.node.plugin.unannounced.Remove(GUIDFromMultihash(k))
@@ -263,7 +243,7 @@ const OnceLife = publisher.OnceTTL
 
 // Clear drops the keys that are queued to be provided, and returns their number. Keys that are
 // already provided are not affected.
-func (r *Routing) Clear() int { return stack.Of(r.node).Publisher.Queue.Clear() }
+func (r *Routing) Clear() int { return stack.Of(r.node).Publisher.Clear() }
 
 // RefreshSchedule immediately retries the queued operations that have failed.
 func (r *Routing) RefreshSchedule() error {
@@ -283,8 +263,8 @@ func (r *Routing) order(o publisher.Order, keys []multihash.Multihash) error {
 		}
 		gs[i] = GUIDFromMultihash(k)
 	}
-	if !stack.Of(r.node).Publisher.Queue.Add(o, publisher.ProvidersApp, gs...) {
-		return routingError("provide", ErrClosed)
+	if err := stack.Of(r.node).Publisher.Enqueue(o, gs); err != nil {
+		return routingError("provide", err)
 	}
 	return nil
 }

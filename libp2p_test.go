@@ -388,7 +388,7 @@ func TestProvideOnceKeepsPendingPermanentKey(t *testing.T) {
 		_, first, others := nodetest.WithDisk(t, 3, d)
 		r := first.Routing()
 		d.Full.Store(true)
-		if err := r.StartProviding(false, all[0]); err != nil {
+		if err := r.StartProviding(false, all[0]); !errors.Is(err, tapestry.ErrDatastore) {
 			t.Fatal(err)
 		}
 		time.Sleep(provideDelay)

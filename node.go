@@ -87,6 +87,7 @@ func newNode(h host.Host, s settings) (*Node, error) {
 	services, segments, err := stack.Open(context.Background(), o, stack.Config{
 		Publisher: publisher.Config{MaxServed: s.limits.WithDefaults().Served, Separate: s.separate, ProvideTTL: s.provideTTL},
 		Fanout:    s.fanout, Guests: s.guests, Validator: s.validator, Access: s.accessConfig(), Private: s.isPrivate(),
+		Overlay: s.overlayTag(),
 	})
 	if err != nil {
 		return nil, err
@@ -119,6 +120,15 @@ func newNode(h host.Host, s settings) (*Node, error) {
 		n.secrets = s.secret.Secrets
 	}
 	return n, nil
+}
+
+// overlayTag summarizes who may join the node's overlay. It is too short to reveal a secret.
+func (s *settings) overlayTag() string {
+	var secret string
+	if s.secret != nil {
+		secret = s.secret.Secrets[0]
+	}
+	return GUIDFromBytes(fmt.Appendf(nil, "%t/%s", s.isPrivate(), secret)).Short()
 }
 
 // runSetups calls the functions of WithSetup, and closes n if one fails.

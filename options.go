@@ -266,6 +266,10 @@ func WithoutJoinWait() Option {
 // withdrawals. Republishing is rate-limited, and Status.Resume shows its progress. Register
 // handlers before calling Join, because requests for these objects can arrive immediately.
 //
+// Several nodes of a process may share store. A node with a new key, which libp2p creates by
+// default at each start, takes over the values of the stopped nodes that had the same secret, and
+// deletes expired data of keys that were used only once. Objects and registers stay with their key.
+//
 // Each publish and withdrawal is persisted before it is sent. If the write fails, the call returns
 // [ErrDatastore] and sends nothing. If store has a method Err() error that explains why writes are
 // failing, Status.Troubles includes that error.

@@ -227,6 +227,42 @@ func retrySeq[T any](ctx context.Context, r *Routing, patient bool, results iter
 	}
 }
 
+// lastAttemptTime is how long before its deadline a call may give up, because no further attempt
+// would fit.
+const lastAttemptTime = time.Second
+
+// sendAll passes up to count results, or all if count is not positive, to a channel, and closes it.
+//
+// Calls give up shortly before their deadline, to return a precise error. The channel's reader has
+// only ctx.Err() to tell a timeout from an absence, so sendAll then waits for the deadline.
+func sendAll[T any](ctx context.Context, r *Routing, results iter.Seq2[T, error], count int) <-chan T {
+	found, expiry := make(chan T), overlay.Expiry(ctx)
+	deadline, bounded := ctx.Deadline()
+	go func() {
+		defer close(found)
+		var failure error
+		for result, err := range results {
+			if failure = err; err != nil {
+				break
+			}
+			select {
+			case found <- result:
+			case <-ctx.Done():
+				return
+			case <-overlayOf(r.node).Closed():
+				return
+			}
+			if count--; count == 0 {
+				return
+			}
+		}
+		if bounded && (!time.Now().Before(expiry) || overlay.TimedOut(deadline.Add(-lastAttemptTime), failure)) {
+			<-ctx.Done()
+		}
+	}()
+	return found
+}
+
 // maxDelay bounds how long a call waits for the end of a doubt. It covers a meeting and a merge.
 const maxDelay = 2 * absence.MoveTime
 

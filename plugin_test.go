@@ -683,7 +683,7 @@ func TestQueuedKeysDisplaceNoProvidedOnes(t *testing.T) {
 				if err := errors.Join(r.ProvideMany(t.Context(), provided), r.StartProviding(false, keys(t, 100, 100+queued)...)); err != nil {
 					t.Fatal(err)
 				}
-				if err := r.Close(); errors.Is(err, tapestry.ErrLimit) != (queued > 5) || errors.Is(err, tapestry.ErrDatastore) {
+				if err := r.Close(); err != nil {
 					t.Errorf("Close: %v", err)
 				}
 				r = newRouting(t, h, opts...)

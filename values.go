@@ -122,28 +122,13 @@ func (r *Routing) search(ctx context.Context, op, key string, opts []routing.Opt
 
 // SearchValue is like [Routing.GetValue], but streams the values as they arrive, each better than
 // the previous one. It closes the channel after the best value of a majority of the roots, when no
-// value is found, or when ctx is done.
+// value is found, or when ctx is done. If the search has run out of time, ctx.Err() is not nil by
+// then.
 func (r *Routing) SearchValue(ctx context.Context, key string, opts ...routing.Option) (<-chan []byte, error) {
 	if _, err := stack.Of(r.node).Values.CheckKey("search value", key, opts); err != nil {
 		return nil, publicError(err)
 	}
-	found := make(chan []byte)
-	go func() {
-		defer close(found)
-		for value, err := range retrySeq(ctx, r, true, r.search(ctx, "search value", key, opts)) {
-			if err != nil {
-				return // The interface cannot report errors; the caller sees the closed channel.
-			}
-			select {
-			case found <- value:
-			case <-ctx.Done():
-				return
-			case <-overlayOf(r.node).Jobs.Done():
-				return
-			}
-		}
-	}()
-	return found, nil
+	return sendAll(ctx, r, retrySeq(ctx, r, true, r.search(ctx, "search value", key, opts)), 0), nil
 }
 
 // Merged is the result of [Node.MergeValue].
@@ -182,9 +167,11 @@ func After(token []byte) MergeOption {
 // An update fails with [ErrLimit] if it would make the value larger than 8 KiB (see [Weigher]), or
 // add a writer to a value that has 1024. An update that removes something always fits, and updates
 // that have been acknowledged are merged regardless of the limits. Each node is one writer, unless
-// it restarts without a datastore or cannot find its previous update in a partition.
+// it restarts with a new key or without a datastore, or cannot find its previous update in a
+// partition.
 //
-// A value expires 48 hours after its last update.
+// A value lasts while any node reads or updates it. It expires 48 hours after its last use, or up
+// to about an hour earlier if that was a read.
 func (n *Node) MergeValue(ctx context.Context, key string, app AppID, delta []byte, opts ...MergeOption) (Merged, error) {
 	var o mergeOptions
 	for _, opt := range opts {
@@ -210,7 +197,8 @@ type Weigher interface {
 // A Counter is an eventually consistent sum to which any node can add, also during a partition. It
 // is stored like a value of [Node.MergeValue], with the same guarantees and errors, but needs no
 // [Merger] and no bookkeeping by the caller: each successful Add counts exactly once, across
-// restarts of any node. A Counter expires, and so returns to zero, 48 hours after the last Add.
+// restarts of any node. A Counter that no node has read or changed for two days expires, and so
+// returns to zero.
 //
 // A Counter is safe for concurrent use.
 type Counter struct {

@@ -41,7 +41,7 @@ func (p *Publisher) publishDirect(ctx context.Context, c change, keys []pointers
 	defer func() { p.Queue.dropSuperseded(c, failed) }()
 	resume := p.Queue.suspend(keys)
 	defer func() { resume(failed) }()
-	if err := p.Queue.override(ctx, keys, Withdraw, PublishOnce); err != nil {
+	if err := p.override(ctx, keys, Withdraw, PublishOnce); err != nil {
 		return c.fail(keys, err)
 	}
 	failed = p.publish(ctx, c, keys)
@@ -50,6 +50,14 @@ func (p *Publisher) publishDirect(ctx context.Context, c change, keys []pointers
 		return c.fail(keys, err)
 	}
 	return failed
+}
+
+// override is like Queue.override, and also keeps the orders from returning after a restart.
+func (p *Publisher) override(ctx context.Context, keys []pointers.Key, orders ...Order) error {
+	if err := p.Queue.override(ctx, keys, orders...); err != nil || keys[0].App != ProvidersApp {
+		return err
+	}
+	return p.saveOrders(ctx)
 }
 
 // publish waits until the core is ready for the objects, and publishes them under one signature.
@@ -79,7 +87,7 @@ func (p *Publisher) withdrawDirect(ctx context.Context, c change, keys []pointer
 	defer func() { p.Queue.dropSuperseded(c, failed) }()
 	resume := p.Queue.suspend(keys)
 	defer func() { resume(failed) }()
-	if err := p.Queue.override(ctx, keys, Publish, PublishAgain, PublishOnce); err != nil {
+	if err := p.override(ctx, keys, Publish, PublishAgain, PublishOnce); err != nil {
 		return c.fail(keys, err)
 	}
 	return p.withdraw(ctx, c, keys)

@@ -35,6 +35,29 @@ func (p *Publisher) ProvideMany(ctx context.Context, gs []idspace.ID, o Observer
 	return p.publishAll(ctx, p.announcement(), ProvidersApp, calls, o)
 }
 
+// Enqueue queues an order of the Providing lane. With a datastore, it returns when the order is
+// durable, unless that is PublishOnce. If the write fails, the order stays queued in memory.
+func (p *Publisher) Enqueue(o Order, gs []idspace.ID) error {
+	if !p.Queue.Add(o, ProvidersApp, gs...) {
+		return overlay.ErrClosed
+	}
+	if o == PublishOnce {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), foreach.TimeFor(len(gs)))
+	defer cancel()
+	return p.saveOrders(ctx)
+}
+
+// Clear is like Queue.Clear, and also deletes the orders from the datastore.
+func (p *Publisher) Clear() int {
+	cleared := p.Queue.Clear()
+	ctx, cancel := context.WithTimeout(context.Background(), foreach.TimeFor(cleared))
+	defer cancel()
+	_ = p.saveOrders(ctx) // Close retries, and reports the error.
+	return cleared
+}
+
 // publishOrShare applies c to key or, under load, has the equivalent order executed for a batch.
 func (p *Publisher) publishOrShare(ctx context.Context, c change, o Order, key pointers.Key) error {
 	ctx, cancel := overlay.WithDefaultTimeout(ctx)
@@ -121,7 +144,6 @@ func (p *Publisher) costSince(before Cost) Cost {
 
 // Drain withdraws all objects of applications, and leaves the journal unchanged.
 func (p *Publisher) Drain(ctx context.Context, o Observer) (total Report, lastErr error) {
-	p.room() // The core is about to forget the objects that stay in the journal.
 	before := p.costSince(Cost{})
 	total, lastErr = p.drainRuns(ctx, o)
 	byApp := make(map[string][]idspace.ID)
@@ -142,7 +164,6 @@ func (p *Publisher) Drain(ctx context.Context, o Observer) (total Report, lastEr
 
 // DrainBriefly is like Drain, but reports nothing, and so takes no time per object of a run.
 func (p *Publisher) DrainBriefly(ctx context.Context) {
-	p.room()
 	if len(p.Runs()) > 0 && p.withdrawRuns(ctx) != nil {
 		return
 	}

@@ -126,46 +126,10 @@ func (p *Publisher) withdrawal() change {
 	}
 }
 
-// saveQueue journals the orders in the stopped queue, for the next start to complete.
-func (p *Publisher) saveQueue(ctx context.Context) error {
-	if p.node.Store == nil {
-		return nil
-	}
-	withdrawals, publications := p.Queue.remaining()
-	var limitErr error
-	if len(publications) > 0 && len(publications) > p.room() { // They would displace provided objects.
-		limitErr = fmt.Errorf("%w: dropped %d keys of StartProviding, because the node publishes at most %d objects",
-			overlay.ErrLimit, len(publications)-p.room(), p.cfg.MaxServed)
-		publications = publications[:p.room()]
-	}
-	var errs []error
-	if err := p.journalAll(ctx, withdrawals, (*journal.Entries).MarkWithdrawn); err != nil {
-		errs = append(errs, fmt.Errorf("%w: keys of StopProviding may be provided again after a restart", err))
-	}
-	err := p.journalAll(ctx, publications, func(entries *journal.Entries, ctx context.Context) error {
-		if err := p.recordLifetime(ctx, permanent, entries); err != nil {
-			return err
-		}
-		return entries.MarkPublished(ctx)
-	})
-	if err != nil {
-		errs = append(errs, fmt.Errorf("%w: keys of StartProviding may not be provided after a restart", err))
-	}
-	if len(errs) > 0 {
-		return errors.Join(overlay.DatastoreError(errors.Join(errs...)), limitErr)
-	}
-	return limitErr
-}
-
-// journalAll calls record for keys in batches, until it fails.
-func (p *Publisher) journalAll(ctx context.Context, keys []pointers.Key, record func(*journal.Entries, context.Context) error) error {
-	for some := range slices.Chunk(keys, foreach.BatchSize) {
-		entries := p.journal.Lock(some...)
-		err := record(entries, ctx)
-		entries.Unlock()
-		if err != nil {
-			return err
-		}
+// saveOrders makes the queue's current orders durable. It is free if none has changed.
+func (p *Publisher) saveOrders(ctx context.Context) error {
+	if stored := p.Queue.stored; stored != nil && !stored.IsSaved() {
+		return overlay.DatastoreError(p.withJournal(ctx, stored.Save))
 	}
 	return nil
 }

@@ -42,13 +42,6 @@ func (s keySet) remove(key pointers.Key) {
 	}
 }
 
-func (s keySet) len() (count int) {
-	for _, guids := range s { // unordered: only the sum matters
-		count += len(guids)
-	}
-	return count
-}
-
 // all iterates over the objects, bucket by bucket. They may be removed meanwhile.
 func (s keySet) all(yield func(pointers.Key) bool) {
 	for b, guids := range s { // unordered: a random order spreads the load over the overlay

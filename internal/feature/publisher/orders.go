@@ -70,6 +70,7 @@ func observe(app string, done func(pointers.Key, error)) Observer {
 
 func (p *Publisher) provide(ctx context.Context, op foreach.Operation, keys []pointers.Key, done func(pointers.Key, error)) {
 	r, err := observe(ProvidersApp, done).Run(ctx, "provide", ProvidersApp, slices.Values(GUIDs(keys)), op)
+	_ = p.saveOrders(ctx) // Completed orders are idempotent, and an opposite call saves first.
 	if err != nil && ctx.Err() == nil {
 		logger.Warnw("cannot provide or withdraw some keys, will retry", "network", p.node.Network, "keys", r.Failed, "error", err)
 	}

@@ -48,8 +48,7 @@ type Publisher struct {
 	network     atomic.Pointer[pointers.Key] // see announceNetwork
 	networkOnce sync.Once
 	saveOnce    sync.Once
-	saveErr     error      // see Close
-	room        func() int // how many objects MaxServed allowed to be added when the node began to stop
+	saveErr     error // see Close
 
 	opened    time.Time
 	restored  int  // objects in the runs with which the core has started
@@ -60,6 +59,7 @@ type Publisher struct {
 // which the core must start. It does not call n.
 func Open(ctx context.Context, n *overlay.Node, cfg Config) (p *Publisher, runs []catalog.Contents, err error) {
 	p = &Publisher{cfg: cfg, node: n, opened: time.Now()}
+	p.Queue = newQueue(p.execute)
 	records, err := p.openJournal(ctx)
 	if err != nil {
 		return nil, nil, overlay.DatastoreError(err)
@@ -68,11 +68,6 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (p *Publisher, runs 
 		p.restored += c.Len()
 	}
 	p.overLimit = records.Len()+p.restored > cfg.MaxServed
-	p.room = sync.OnceValue(func() (room int) {
-		n.P2P.Inspect(func(core node.View) { room = cfg.MaxServed - core.ServedCount() })
-		return max(room-p.replay.snapshot().Left, 0)
-	})
-	p.Queue = newQueue(p.execute)
 	p.Queue.Add(merge, "", idspace.ID{})
 	p.inUse = p.Queue.HasOnce
 	p.held = func(pointers.Key) bool { return false }
@@ -106,21 +101,27 @@ func (p *Publisher) openJournal(ctx context.Context) (records *journal.Records, 
 	if err != nil {
 		return nil, err
 	}
+	if p.node.Store != nil {
+		stored, err := p.journal.LoadOrders(ctx, records)
+		if err != nil {
+			return nil, err
+		}
+		p.Queue.restore(stored)
+	}
 	return records, p.journal.LoadRoots(ctx, records, p.node.Roots)
 }
 
 // Start starts the queue.
 func (p *Publisher) Start() { p.Queue.start(p.node.Ready()) }
 
-// Stop stops the queue, waits for the changes whose callers have left, and journals the
-// orders that are still queued.
+// Stop stops the queue, waits for the changes whose callers have left, and saves the orders.
 func (p *Publisher) Stop() {
 	p.Queue.Stop()
 	_ = p.journaling.Wait(context.Background()) // overlay.Node.StopWaitingForStore bounds the wait.
-	p.saveOnce.Do(func() { p.saveErr = p.saveQueue(overlay.FinalWrites()) })
+	p.saveOnce.Do(func() { p.saveErr = p.saveOrders(overlay.FinalWrites()) })
 }
 
-// Close is like Stop, but returns an error if queued orders could not be journaled.
+// Close is like Stop, but returns an error if queued orders could not be saved.
 func (p *Publisher) Close() error {
 	p.Stop()
 	return p.saveErr

@@ -113,25 +113,21 @@ func TestStoppedPublisherAcceptsNoOrders(t *testing.T) {
 	})
 }
 
-func TestQueuedOrdersSurviveRestartUpToTheLimit(t *testing.T) {
+func TestQueuedOrdersSurviveRestartDespiteTheLimit(t *testing.T) {
 	guids := []idspace.ID{{1}, {2}, {3}}
-	for limit, wantErr := range map[int]error{len(guids): nil, len(guids) - 1: overlay.ErrLimit} {
+	for _, limit := range []int{len(guids), len(guids) - 1} {
 		disk := dssync.MutexWrap(datastore.NewMapDatastore())
 		synctest.Test(t, func(t *testing.T) {
 			s := startSolo(t, disk, Config{MaxServed: limit})
-			s.Queue.Add(Publish, ProvidersApp, guids...)
-			if err := s.Close(); !errors.Is(err, wantErr) {
-				t.Errorf("limit %d: %v, want %v", limit, err, wantErr)
+			if err := errors.Join(s.Enqueue(Publish, guids), s.Close()); err != nil {
+				t.Errorf("limit %d: %v", limit, err)
 			}
 		})
 		synctest.Test(t, func(t *testing.T) {
 			s := startSolo(t, disk, Config{MaxServed: 10})
-			if progress, _ := s.Status(); progress.Left != limit || progress.Done != 0 {
-				t.Errorf("limit %d, before the join: %+v", limit, progress)
-			}
 			s.join(t)
-			if progress, _ := s.Status(); progress.Left != 0 || progress.Done != limit || len(s.served()) != limit {
-				t.Errorf("limit %d: %+v, and serves %v", limit, progress, s.served())
+			if len(s.served()) != len(guids) {
+				t.Errorf("limit %d: serves %v", limit, s.served())
 			}
 		})
 	}

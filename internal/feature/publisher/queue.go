@@ -14,6 +14,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
 	"github.com/tapestry-dolr/tapestry/internal/feature/publisher/foreach"
+	"github.com/tapestry-dolr/tapestry/internal/feature/publisher/journal"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
@@ -77,6 +78,8 @@ type Queue struct {
 	execute  executor
 	batches  *job.Group          // the batches of shared calls
 	volatile *semaphore.Weighted // see lockVolatile
+	// stored is nil without a datastore. Otherwise it follows the Providing lane; see store.
+	stored *journal.Orders
 
 	mu    sync.Mutex
 	lanes [numLanes]lane
@@ -165,9 +168,37 @@ func (q *Queue) Add(o Order, app string, guids ...idspace.ID) bool {
 			q.drop(key, PublishOnce)
 		}
 		q.due[o].add(key)
+		if l == &q.lanes[Providing] {
+			q.store(key)
+		}
 	}
 	l.wake.Notify()
 	return true
+}
+
+// restore queues the orders of an earlier run, and keeps them up to date from now on.
+func (q *Queue) restore(stored *journal.Orders) {
+	q.Add(Withdraw, ProvidersApp, stored.List(journal.Withdrawn)...)
+	q.Add(Publish, ProvidersApp, stored.List(journal.Published)...)
+	q.stored = stored
+}
+
+// store copies the latest order for key to q.stored, unless that is PublishOnce. It must follow
+// each change of the Providing lane's orders, under q.mu. Publisher.saveOrders persists the copy.
+func (q *Queue) store(key pointers.Key) {
+	if q.stored == nil {
+		return
+	}
+	state := journal.None
+	switch {
+	case q.pending(key, Publish, PublishAgain):
+		state = journal.Published
+	case q.pending(key, Withdraw) || q.running[Withdraw].has(key):
+		state = journal.Withdrawn
+	case q.running[Publish].has(key) || q.running[PublishAgain].has(key):
+		state = journal.Published
+	}
+	q.stored.Set(key.GUID, state)
 }
 
 // pending reports whether one of orders is due or delayed for key.
@@ -187,9 +218,13 @@ func (q *Queue) Clear() (cleared int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, o := range []Order{Publish, PublishAgain, PublishOnce} {
-		cleared += q.due[o].len() + q.delayed[o].len()
-		q.due[o] = nil
-		q.delayed[o] = nil
+		for _, set := range []keySet{q.due[o], q.delayed[o]} {
+			for key := range set.all {
+				set.remove(key)
+				q.store(key)
+				cleared++
+			}
+		}
 	}
 	return cleared
 }
@@ -217,6 +252,7 @@ func (q *Queue) override(ctx context.Context, keys []pointers.Key, orders ...Ord
 			}
 			delete(q.expires, key.GUID)
 			q.drop(key, orders...)
+			q.store(key)
 			running = running || slices.ContainsFunc(orders, func(o Order) bool { return q.running[o].has(key) })
 		}
 		roundEnd := q.lanes[Providing].roundEnd
@@ -279,6 +315,7 @@ func (q *Queue) resume(own map[pointers.Key]*suspension, failed failures) {
 			q.expires[key.GUID] = s.at
 		default:
 			q.due[Withdraw].add(key)
+			q.store(key)
 			q.lanes[Providing].wake.Notify()
 		}
 	}
@@ -310,14 +347,6 @@ func (q *Queue) unfinished(o Order) iter.Seq[pointers.Key] {
 			}
 		}
 	}
-}
-
-// remaining returns the objects that a stopped queue has yet to withdraw, and to provide
-// permanently. No round is running then, so no object is among both.
-func (q *Queue) remaining() (withdrawals, publications []pointers.Key) {
-	withdrawals = slices.Collect(q.unfinished(Withdraw))
-	publications = slices.AppendSeq(slices.Collect(q.unfinished(Publish)), q.unfinished(PublishAgain))
-	return withdrawals, publications
 }
 
 func (q *Queue) run(ctx context.Context, l *lane) {
@@ -368,6 +397,7 @@ func (q *Queue) round(ctx context.Context, l *lane, o Order) {
 		if o == Withdraw || o == Publish || o == PublishAgain {
 			delete(q.expires, key.GUID)
 			delete(q.suspended, key)
+			q.store(key)
 		}
 	})
 	q.endRound(l, o)

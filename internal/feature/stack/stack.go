@@ -53,6 +53,8 @@ type Config struct {
 	Access    access.Config // its Store defaults to the datastore
 	Validator record.NamespacedValidator
 	Private   bool // only admitted nodes can join
+	// Overlay tells apart the overlays that have the same network name. It is persisted.
+	Overlay string
 }
 
 // A Stack holds the features of one node.
@@ -72,12 +74,14 @@ type Stack struct {
 	Stores    *stores.Service
 	Values    *values.Service
 	Watches   *watch.Service
+
+	identity identity // zero without a datastore
 }
 
 // Open creates the features and loads their persistent state, before n starts. It starts no
 // goroutines, so a failure needs no cleanup. It returns the segments that the core starts with.
 func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments []catalog.Contents, err error) {
-	ctx = job.Deferrable(ctx) // Opening writes only stamps, and deletes what is obsolete.
+	ctx = job.Deferrable(ctx) // Opening writes only stamps and copies, and deletes what is obsolete.
 	if n.Store != nil {
 		// Reject a datastore from a newer release before reading anything else from it.
 		if err := checkFormats(ctx, n); err != nil {
@@ -107,6 +111,9 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 	}
 	if err == nil {
 		s.Values, err = values.OpenService(ctx, n, cfg.Validator)
+	}
+	if err == nil && n.Store != nil {
+		err = overlay.DatastoreError(s.openIdentity(ctx, cfg.Overlay))
 	}
 	if err == nil {
 		s.Stores, err = stores.Open(ctx, n, s.Publisher, cfg.Publisher.MaxServed)
@@ -138,6 +145,9 @@ func (s *Stack) Start() {
 		s.Publisher, s.Values, s.Registers, s.Guests, s.Stores, s.Access,
 	} {
 		service.Start()
+	}
+	if s.Overlay.Store != nil {
+		s.markRunning()
 	}
 	if k := s.Access.Keeper; k != nil {
 		k.OnRestriction(func() {

@@ -4,7 +4,8 @@
 //
 //	calls.go       the calls of applications, and their errors
 //	network.go     the messages, and this node's position in the overlay
-//	store.go       the values that this node holds; persist.go writes them to the datastore
+//	store.go       the values that this node holds; persist.go writes them to the datastore,
+//	               and adopts those of a former identity
 //	order.go       which of two values is better
 //	answer.go      requests of other nodes
 //	catch_up.go    a new root consults the nodes that were responsible before
@@ -22,5 +23,5 @@
 //   - The Store stays within its [Limits]. A neighbor can add a value only while its values take no
 //     more space than remains free.
 //   - A merged value with the clock (writer, n) includes the writer's updates up to n.
-//   - Copying a value never extends its lifetime; only a write does.
+//   - Copying a value never extends its lifetime; only a write does, or a read of a merged value.
 package values

@@ -1,6 +1,8 @@
 package values
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"encoding/base32"
 	"encoding/binary"
@@ -84,15 +86,58 @@ func (s *Store) persist(ctx context.Context, key string, o Offer) error {
 	if err != nil {
 		return err
 	}
-	version := binary.BigEndian.AppendUint64(nil, digest(o.Bytes))
-	version = binary.BigEndian.AppendUint64(version, o.Version)
-	if err := errors.Join(b.Put(ctx, k, pack(o.Bytes, o.Put)), b.Put(ctx, versionKey(k), version)); err != nil {
+	if err := write(ctx, b, key, o); err != nil {
 		return err
 	}
 	if err := b.Commit(ctx); err != nil {
 		return err
 	}
 	return s.store.Sync(ctx, k)
+}
+
+// write adds the entries of a value to b.
+func write(ctx context.Context, b datastore.Batch, key string, o Offer) error {
+	k := storeKey(key)
+	if err := b.Put(ctx, k, pack(o.Bytes, o.Put)); err != nil || isMerged(key) {
+		return err
+	}
+	version := binary.BigEndian.AppendUint64(nil, digest(o.Bytes))
+	return b.Put(ctx, versionKey(k), binary.BigEndian.AppendUint64(version, o.Version))
+}
+
+// adopt adds the live values that are persisted below prefix, in one commit. The Store must not be
+// in use yet.
+func (s *Store) adopt(ctx context.Context, store datastore.Batching, prefix string) (skipped error) {
+	from, err := Open(ctx, store, prefix, s.validator, s.limits)
+	if err != nil || len(from.byKey) == 0 {
+		return err
+	}
+	b, err := s.store.Batch(ctx)
+	if err != nil {
+		return err
+	}
+	for key, v := range from.byKey { // unordered: values are independent
+		if !s.isLive(key, *v, time.Now()) {
+			continue
+		}
+		o := Offer{Bytes: v.Bytes, Put: v.Put, Version: v.Version}
+		var err error
+		if old, known := s.peek(key); known {
+			o, err = s.combine(key, old, o)
+			if bytes.Equal(o.Bytes, old.Bytes) && old.Put.After(o.Put) {
+				o.Put = old.Put
+			}
+		}
+		if err := cmp.Or(err, s.checkCapacity(key, o)); err != nil {
+			skipped = err
+			continue
+		}
+		if err := write(ctx, b, key, o); err != nil {
+			return err
+		}
+		s.insert(key, o)
+	}
+	return errors.Join(b.Commit(ctx), s.store.Sync(ctx, datastore.NewKey("/")), skipped)
 }
 
 // erase deletes the value at k from the datastore.

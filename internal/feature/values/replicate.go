@@ -133,6 +133,7 @@ func (s *Service) replicate(ctx context.Context) {
 	defer periodic.Stop()
 	backoff := job.Backoff{Min: time.Second, Max: checkInterval}
 	var retry <-chan time.Time
+	s.expire() // A short run may end before the first check.
 	for {
 		if complete := s.pass(ctx, s.takePending()); retry == nil && complete {
 			backoff.Reset()
@@ -141,8 +142,7 @@ func (s *Service) replicate(ctx context.Context) {
 		}
 		select {
 		case <-periodic.C:
-			s.store.Expire(time.Now())
-			s.offline.Expire(time.Now())
+			s.expire()
 			s.replicas.mu.Lock()
 			s.replicas.checkAll = true
 			s.replicas.mu.Unlock()
@@ -160,6 +160,11 @@ func (s *Service) replicate(ctx context.Context) {
 			return
 		}
 	}
+}
+
+func (s *Service) expire() {
+	s.store.Expire(time.Now())
+	s.offline.Expire(time.Now())
 }
 
 // takePending returns the keys for the next pass.

@@ -20,6 +20,12 @@ import (
 
 var logger = log.Logger("tapestry/pub")
 
+// The parts of a node's data in the datastore that hold values.
+const (
+	Part        = "values"
+	OfflinePart = "offline-values"
+)
+
 // A Service reads and writes values at their roots, and stores values on behalf of other nodes. It
 // is safe for concurrent use.
 type Service struct {
@@ -59,13 +65,29 @@ func OpenService(ctx context.Context, n *overlay.Node, validator record.Namespac
 		node: n, validator: maps.Clone(validator), group: job.NewGroup(), pages: newPageCache(),
 		writers: newWriters(n.Store, n.StoreKey("writers")), replicas: newReplicas(),
 	}
-	// n has not started yet, so its method cannot be bound here.
-	s.validator[MergeSpace] = Merges{Of: func(app string) func([][]byte) ([]byte, error) { return n.MergerOf(app) }, Weight: s.weight}
-	s.store, err = Open(ctx, n.Store, n.StoreKey("values"), s.validator, DefaultLimits)
+	s.validator[MergeSpace] = Merges{Of: s.mergerOf, Weight: s.weight}
+	s.store, err = Open(ctx, n.Store, n.StoreKey(Part), s.validator, DefaultLimits)
 	if err == nil {
-		s.offline, err = Open(ctx, n.Store, n.StoreKey("offline-values"), s.validator, DefaultLimits)
+		s.offline, err = Open(ctx, n.Store, n.StoreKey(OfflinePart), s.validator, DefaultLimits)
 	}
 	return s, overlay.DatastoreError(err)
+}
+
+// mergerOf returns the merge function of app, or nil. Only counters have one before the node starts.
+func (s *Service) mergerOf(app string) func([][]byte) ([]byte, error) {
+	if s.node.P2P != nil {
+		return s.node.MergerOf(app)
+	}
+	if app != counterApp {
+		return nil
+	}
+	return func(pair [][]byte) ([]byte, error) { return mergeCounters(pair[0], pair[1]) }
+}
+
+// Adopt copies the values of another identity, whose datastore keys begin with prefix. It fails if
+// it cannot take all of them. It must be called before the node starts.
+func (s *Service) Adopt(ctx context.Context, prefix string) error {
+	return errors.Join(s.store.adopt(ctx, s.node.Store, prefix+Part), s.offline.adopt(ctx, s.node.Store, prefix+OfflinePart))
 }
 
 // Start registers the handlers and starts the background work.

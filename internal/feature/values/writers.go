@@ -135,10 +135,10 @@ func (ws *writers) persist(ctx context.Context, key string, c *wire.Clock) error
 	return nil
 }
 
-// expire deletes unused writers from the datastore once a day, until ctx is done. Deleting a writer
-// is always safe, because the node then becomes a new writer.
+// expire deletes unused writers from the datastore now and once a day, until ctx is done. Deleting
+// a writer is always safe, because the node then becomes a new writer.
 func (ws *writers) expire(ctx context.Context) {
-	for delay := time.Hour; ws.store != nil && job.Sleep(ctx, delay); delay = 24 * time.Hour {
+	for delay := time.Duration(0); ws.store != nil && job.Sleep(ctx, delay); delay = 24 * time.Hour {
 		var unused []string
 		for e, err := range datastore.QueryIter(ctx, ws.store, query.Query{}) {
 			if err == nil && (len(e.Value) != writerRecordSize || time.Since(time.Unix(int64(binary.BigEndian.Uint64(e.Value[16:])), 0)) > writerTTL) {

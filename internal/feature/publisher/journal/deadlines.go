@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ipfs/go-datastore"
+
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
@@ -53,6 +55,7 @@ func (j *Journal) LoadDeadlines(ctx context.Context, records *Records, now time.
 		_ = entries.Remove(ctx) // After a failure, Expired still lists the objects.
 		entries.Unlock()
 	}
+	_ = j.CompactDeadlines(ctx) // A short run may end before its first sweep, which retries.
 	records.Published[ExpiringApp] = slices.DeleteFunc(records.Published[ExpiringApp], func(guid idspace.ID) bool { return !published(guid) })
 	records.Segments = j.effectiveSegments(records)
 	return nil
@@ -143,4 +146,19 @@ func (e *Entries) forgetDeadlines() {
 			e.journal.deadlines.forget(key.GUID)
 		}
 	}
+}
+
+// IsSpent reports whether the journal of a node that is not running has nothing left to publish.
+// It removes the objects that have expired.
+func IsSpent(ctx context.Context, store datastore.Batching, network string, node idspace.ID) (bool, error) {
+	j, records, err := Open(ctx, store, network, node)
+	if err != nil {
+		return false, err
+	}
+	if err := j.LoadDeadlines(ctx, records, time.Now()); err != nil {
+		return false, err
+	}
+	orders, err := j.LoadOrders(ctx, records)
+	records.Withdrawn = nil
+	return err == nil && records.Len()+len(records.Segments)+len(orders.List(Published)) == 0, err
 }

@@ -21,6 +21,8 @@
 //	roots/ID           a cache of its root hashes, one per salt, and a CRC-32C
 //	deadlines/N        page N of the log of deadlines: GUIDs, each followed by its deadline in four
 //	                   bytes, and a CRC-32C
+//	orders/N           page N of the log of orders: like deadlines/N, with the state that each
+//	                   object has yet to reach, or 0
 //	tally              the count and checksum of the records and segments, and the keys being
 //	                   written
 //

@@ -22,7 +22,7 @@ import (
 
 // TestLaterCallWins starts random publishes and withdrawals of the same objects while earlier ones
 // are running. No call may fail, and each object must end as the last call has asked, also after a
-// restart.
+// crash that follows the calls immediately.
 func TestLaterCallWins(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Search(t, 1, 2), func(t *testing.T, seed uint64) {
@@ -37,17 +37,16 @@ func TestLaterCallWins(t *testing.T) {
 			server := add()
 			h := newInterleaving(t, seed, server.Node)
 			for range 4 {
-				for range 12 {
-					h.startCall()
-					time.Sleep(time.Duration(1+h.rand.IntN(8000)) * time.Microsecond) // bubble: virtual time
-				}
-				h.calls.Wait()
+				h.runCalls()
 				sleep(time.Second) // The queue executes its orders.
 				h.compare(reader.Node)
 			}
 			if hasDisk {
+				h.runCalls()
+				h.startCall(queued)
+				atCrash := server.Disk.Snapshot(t)
 				c.Kill(server)
-				h.server = c.Restart(server, server.Disk.Snapshot(t)).Node
+				h.server = c.Restart(server, atCrash).Node
 				sleep(10 * time.Second)
 				h.compare(reader.Node)
 			}
@@ -78,15 +77,27 @@ func newInterleaving(t *testing.T, seed uint64, server *tapestry.Node) *interlea
 	return h
 }
 
+// runCalls makes overlapping calls, and waits until they have returned.
+func (h *interleaving) runCalls() {
+	for range 12 {
+		h.startCall(h.rand.IntN(5))
+		time.Sleep(time.Duration(1+h.rand.IntN(8000)) * time.Microsecond) // bubble: virtual time
+	}
+	h.calls.Wait()
+}
+
+// queued is the kind of the calls StartProviding and StopProviding.
+const queued = 2
+
 // startCall starts a random call. The sizes select single publishes, paced ones, batches and runs.
-func (h *interleaving) startCall() {
+func (h *interleaving) startCall(kind int) {
 	from := h.rand.IntN(4)
 	to := from + []int{1, 1, 1, 20, 20, 80, 80, 1050}[h.rand.IntN(8)]
 	guids, hashes, publish := h.guids[from:to], h.hashes[from:to], h.rand.IntN(2) == 0
 	for _, g := range guids {
 		h.want[g] = publish
 	}
-	n, r, kind := h.server, h.server.Routing(), h.rand.IntN(5)
+	n, r := h.server, h.server.Routing()
 	name := fmt.Sprintf("%v: kind %d, objects %d to %d, publish %v", time.Now().Format("05.000000"), kind, from, to, publish)
 	h.log = append(h.log, name)
 	start := func(call func(context.Context) error) {
@@ -111,9 +122,9 @@ func (h *interleaving) startCall() {
 				return r.Withdraw(ctx, cid.NewCidV0(hashes[i]))
 			})
 		}
-	case kind == 2 && publish:
+	case kind == queued && publish:
 		check(h.t, r.StartProviding(false, hashes...))
-	case kind == 2:
+	case kind == queued:
 		check(h.t, r.StopProviding(hashes...))
 	case kind == 3 && publish:
 		start(func(ctx context.Context) error { return r.ProvideMany(ctx, hashes) })

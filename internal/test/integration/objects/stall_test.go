@@ -113,7 +113,7 @@ func TestStalledDiskDoesNotHoldShutdown(t *testing.T) {
 				go n.PublishObject(within(t, time.Hour), gs[1], app)
 				go n.PublishObject(within(t, time.Second), gs[2], app)
 				go others[0].Routing().PutValue(t.Context(), "/test/key", []byte("value"))
-				check(t, n.Routing().StartProviding(false, []byte("key")))
+				go n.Routing().StartProviding(false, []byte("key"))
 				time.Sleep(2 * time.Second)
 				began := time.Now()
 				err := stop(n, within(t, time.Second))
