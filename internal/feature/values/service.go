@@ -73,7 +73,7 @@ func OpenService(ctx context.Context, n *overlay.Node, validator record.Namespac
 	return s, overlay.DatastoreError(err)
 }
 
-// mergerOf returns the merge function of app, or nil. Only counters have one before the node starts.
+// mergerOf returns the merge function of app, or nil. Before the start, only counters have one.
 func (s *Service) mergerOf(app string) func([][]byte) ([]byte, error) {
 	if s.node.P2P != nil {
 		return s.node.MergerOf(app)
