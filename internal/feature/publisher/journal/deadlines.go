@@ -7,12 +7,17 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ipfs/go-datastore"
+
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
 
 // ExpiringApp is the only application whose objects can have deadlines.
 const ExpiringApp = "providers"
+
+// deadlinePages is the prefix of the log of deadlines.
+const deadlinePages = "/deadlines/"
 
 // A deadline is the Unix time, in seconds, at which an object expires, or one of these constants.
 type deadline uint32
@@ -50,6 +55,7 @@ func (j *Journal) LoadDeadlines(ctx context.Context, records *Records, now time.
 		_ = entries.Remove(ctx) // After a failure, Expired still lists the objects.
 		entries.Unlock()
 	}
+	_ = j.CompactDeadlines(ctx) // A short run may end before its first sweep, which retries.
 	records.Published[ExpiringApp] = slices.DeleteFunc(records.Published[ExpiringApp], func(guid idspace.ID) bool { return !published(guid) })
 	records.Segments = j.effectiveSegments(records)
 	return nil
@@ -75,7 +81,9 @@ func (j *Journal) deadlinesError(action string, err error) error {
 
 // Expired returns the objects of ExpiringApp whose deadlines have passed. They may include some
 // whose publish has failed.
-func (j *Journal) Expired(now time.Time) []idspace.ID { return j.deadlines.due(now) }
+func (j *Journal) Expired(now time.Time) []idspace.ID {
+	return j.deadlines.matching(func(d deadline) bool { return d.passed(now) })
+}
 
 // The following methods require objects of ExpiringApp. Pin or SetDeadline must precede each
 // publish.
@@ -130,10 +138,27 @@ func (e *Entries) updateDeadlines(ctx context.Context, next func(deadline, State
 	return e.journal.deadlinesError("writing", e.journal.deadlines.update(ctx, changes))
 }
 
+// forgetDeadlines needs no write: LoadDeadlines skips the objects that are not published, and a
+// later publish appends a new entry first.
 func (e *Entries) forgetDeadlines() {
 	for _, key := range e.keys {
 		if key.App == ExpiringApp {
 			e.journal.deadlines.forget(key.GUID)
 		}
 	}
+}
+
+// IsSpent reports whether the journal of a node that is not running has nothing left to publish.
+// It removes the objects that have expired.
+func IsSpent(ctx context.Context, store datastore.Batching, network string, node idspace.ID) (bool, error) {
+	j, records, err := Open(ctx, store, network, node)
+	if err != nil {
+		return false, err
+	}
+	if err := j.LoadDeadlines(ctx, records, time.Now()); err != nil {
+		return false, err
+	}
+	orders, err := j.LoadOrders(ctx, records)
+	records.Withdrawn = nil
+	return err == nil && records.Len()+len(records.Segments)+len(orders.List(Published)) == 0, err
 }
