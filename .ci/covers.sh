@@ -60,6 +60,7 @@ covers compare internal/p2p "${benchmarks[@]}"
 covers wire "${simulator[@]}" "${benchmarks[@]}"
 covers scale "${pointers[@]}" "${benchmarks[@]}"
 covers scale_large "${pointers[@]}" "${benchmarks[@]}"
+covers growth "${command[@]}" "${mirror[@]}" "${stores[@]}" docs/openapi.yaml .ci/checks/growth
 covers chaos_short "${core[@]}" "${library[@]}" "${storage[@]}" internal/test/chaos
 covers upgrade "${formats[@]}" internal/test/chaos .ci/checks/upgrade
 
