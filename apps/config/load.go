@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -251,15 +252,14 @@ type fileSettings struct {
 // fromFile reads the config file.
 func fromFile(path string, named bool) (fileSettings, error) {
 	s := fileSettings{values: map[string]any{}, mappings: serviceMappings{}}
-	f, err := os.Open(path)
+	text, err := input.ReadBytes(path, MaxFile)
 	if os.IsNotExist(err) && !named {
 		return s, nil
 	}
 	if err != nil {
 		return s, err
 	}
-	defer f.Close()
-	entries, err := readEntries(path, f, checkKey)
+	entries, err := readEntries(path, bytes.NewReader(text), checkKey)
 	for _, e := range entries {
 		if err := s.add(path, e); err != nil {
 			return s, err

@@ -27,6 +27,9 @@ type Entry struct {
 	services []*serviceMapping // for each value of a list of services; nil for one in text form
 }
 
+// MaxFile is the size limit of a YAML file, in bytes. Parsing can take a hundred times that memory.
+const MaxFile = 4 << 20
+
 // ReadYAML reads a flat YAML mapping, omitting keys without a value. file is the name to use in
 // errors.
 func ReadYAML(file string, r io.Reader) ([]Entry, error) {

@@ -1,11 +1,11 @@
 package daemon
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"strconv"
 	"time"
 
@@ -83,13 +83,12 @@ func (p *plan) readCertificate(path string, rules admission.Rules) (string, erro
 // readRevoked reads a revocation list: one serial number, peer ID or node ID per line. It returns
 // the valid entries even with an error.
 func readRevoked(path string) (all revocations, invalid error) {
-	f, err := os.Open(path)
+	text, err := input.ReadBytes(path, input.MaxFile)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
 	all = revocations{}
-	for line, err := range input.Lines(path, f) {
+	for line, err := range input.Lines(path, bytes.NewReader(text)) {
 		if err != nil {
 			return all, cmp.Or(invalid, err)
 		}

@@ -5,7 +5,6 @@ import (
 	"crypto/subtle"
 	"fmt"
 	"net/http"
-	"os"
 	"strings"
 
 	"github.com/libp2p/go-libp2p/core/pnet"
@@ -83,17 +82,16 @@ func (g *guard) applySecrets(next *plan) {
 
 // readToken reads a file that holds a single line apart from comments.
 func readToken(path string) (string, error) {
-	f, err := os.Open(path)
+	text, err := input.ReadBytes(path, input.MaxKeyFile)
 	if err != nil {
 		return "", err
 	}
-	defer f.Close()
-	return input.Value(path, f)
+	return input.Value(path, bytes.NewReader(text))
 }
 
 // readSwarmKey reads a pre-shared key in the format of ipfs-swarm-key-gen.
 func readSwarmKey(path string) (pnet.PSK, error) {
-	b, err := os.ReadFile(path)
+	b, err := input.ReadBytes(path, input.MaxKeyFile)
 	if err != nil {
 		return nil, err
 	}

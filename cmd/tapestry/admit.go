@@ -133,7 +133,7 @@ func (c *cli) certify(node, network string, a admitOptions) error {
 }
 
 func operatorKey(path string) (crypto.PrivKey, error) {
-	b, err := os.ReadFile(path)
+	b, err := input.ReadBytes(path, input.MaxKeyFile)
 	if err != nil {
 		return nil, err
 	}

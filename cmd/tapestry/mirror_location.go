@@ -11,6 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/apps/config"
 	"github.com/tapestry-dolr/tapestry/apps/containers"
 	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // A runtimeLocation holds the flags that select a runtime's configuration. It is zero for the
@@ -79,7 +80,7 @@ func saveLocation(p containers.Puller, o containers.Options) error {
 
 // savedLocation returns the default location if none is saved, or its file is unreadable.
 func savedLocation(p containers.Puller) (l installation) {
-	text, err := os.ReadFile(locationFile(p))
+	text, err := input.ReadBytes(locationFile(p), input.MaxFile)
 	if err != nil || json.Unmarshal(text, &l) != nil {
 		return installation{}
 	}

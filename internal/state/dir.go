@@ -105,7 +105,7 @@ func checkNoForeignStore(dir string) error {
 // ReadKey reads the node's private key from the state directory dir.
 func ReadKey(dir string) (crypto.PrivKey, error) {
 	path := filepath.Join(dir, keyFile)
-	b, err := os.ReadFile(path)
+	b, err := input.ReadBytes(path, input.MaxKeyFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s: %w", path, ErrNoKey)
 	}
@@ -192,18 +192,15 @@ func CreateKey(dir string) (crypto.PrivKey, error) {
 // may be named "key" too.
 func IsDir(dir string) bool {
 	info, err := os.Stat(filepath.Join(dir, keyFile))
-	if err != nil || !info.Mode().IsRegular() || info.Size() > maxKeySize {
+	if err != nil || !info.Mode().IsRegular() || info.Size() > input.MaxKeyFile {
 		return false
 	}
 	_, err = ReadKey(dir)
 	return err == nil || errors.Is(err, formats.ErrNewer)
 }
 
-// maxKeySize is an upper bound on the size of a key file, in bytes.
-const maxKeySize = 1 << 16
-
 func readJSON[T any](path string, into *T) (found bool, err error) {
-	b, err := os.ReadFile(path)
+	b, err := input.ReadBytes(path, input.MaxFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
@@ -228,7 +225,7 @@ func writeJSON[T any](path string, value T) error {
 
 // writeFile replaces a file. It needs no disk space if the file already holds data.
 func writeFile(path string, data []byte) error {
-	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) {
+	if old, err := input.ReadBytes(path, len(data)); err == nil && bytes.Equal(old, data) {
 		return nil
 	}
 	if err := atomicfile.Write(path, data); err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
 	"github.com/tapestry-dolr/tapestry/internal/base/formats"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // formatsFile holds the format versions of the state directory (see package formats).
@@ -44,7 +45,7 @@ func formatsOf(dir string, written []byte, planned ...string) formats.Parts {
 // checkFormats rejects a state directory written in a newer format. It returns the new contents of
 // formatsFile, or nil if the file is up to date.
 func checkFormats(dir string, planned ...string) ([]byte, error) {
-	written, err := os.ReadFile(filepath.Join(dir, formatsFile))
+	written, err := input.ReadBytes(filepath.Join(dir, formatsFile), input.MaxFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("state directory: %w", withAdvice(dir, err))
 	}

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // copiedFiles are the files that a running node has no need to read again, but its next start
@@ -109,7 +111,7 @@ func (v *Inventory) refresh() map[string]fileCopy {
 			missing[name] = last
 		case err != nil || !info.Mode().IsRegular():
 		case !known || !os.SameFile(info, last.info) || !info.ModTime().Equal(last.info.ModTime()) || info.Size() != last.info.Size():
-			data, err := os.ReadFile(path)
+			data, err := input.ReadBytes(path, maxRosterFile)
 			if name == keyFile && known { // The running node keeps its identity.
 				v.otherKey = err == nil && !bytes.Equal(data, last.data)
 			} else if err == nil && !isBlank(data) {

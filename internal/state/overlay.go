@@ -13,6 +13,7 @@ import (
 
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/records"
@@ -187,7 +188,7 @@ func (o *Overlay) Save() (backup string, err error) {
 		if err := keepDamaged(o.Path); err != nil {
 			return "", err
 		}
-	} else if old, err := os.ReadFile(o.Path); err == nil && !bytes.Equal(old, secretText(o.Secrets)) && !o.Provisional {
+	} else if old, err := input.ReadBytes(o.Path, input.MaxFile); err == nil && !bytes.Equal(old, secretText(o.Secrets)) && !o.Provisional {
 		backup = o.Path + ".old"
 		if err := writeFile(backup, old); err != nil {
 			return "", err

@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/crypto"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 	"github.com/tapestry-dolr/tapestry/internal/feature/access"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/rostersync"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
@@ -30,9 +31,12 @@ type rosterStore struct {
 	disk *diskWaiter
 }
 
+// maxRosterFile is the size limit of the largest of the small files in a state directory, in bytes.
+const maxRosterFile = 256 << 20
+
 func (s rosterStore) String() string { return filepath.Join(s.dir, rosterFile) }
 
-func (s rosterStore) Load() ([]byte, error) { return os.ReadFile(s.String()) }
+func (s rosterStore) Load() ([]byte, error) { return input.ReadBytes(s.String(), maxRosterFile) }
 
 func (s rosterStore) Save(b []byte) error {
 	return s.disk.do(func() error {
@@ -59,7 +63,7 @@ func (k *signerKey) read() (crypto.PrivKey, error) {
 	if k.dir == "" {
 		return nil, fs.ErrNotExist
 	}
-	b, err := os.ReadFile(k.path())
+	b, err := input.ReadBytes(k.path(), input.MaxKeyFile)
 	if err != nil {
 		return nil, err
 	}

@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
-	"os"
 	"slices"
 	"strings"
 
@@ -16,24 +14,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
-// maxSecretFile is the size limit of a secret file or token file, in bytes.
-const maxSecretFile = 64 << 10
-
 // ReadText reads a secret file or token file in any common text encoding.
 func ReadText(path string) (string, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(input.NewReader(f), maxSecretFile+1))
-	switch {
-	case err != nil:
-		return "", err
-	case len(b) > maxSecretFile:
-		return "", fmt.Errorf("%s is larger than %d KiB", path, maxSecretFile>>10)
-	}
-	return string(b), nil
+	text, err := input.ReadText(path, input.MaxKeyFile)
+	return string(text), err
 }
 
 const secretAdvice = "create one with: openssl rand -hex 32"

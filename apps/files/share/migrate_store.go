@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // This file reads the records that releases 0.1.0 (recoverPath) and 0.3.0 (readDirFiles) have
@@ -41,7 +42,7 @@ func (s *store) readDirFiles() map[string]shareRecord {
 		if !strings.HasSuffix(e.Name(), dirSuffix) {
 			continue
 		}
-		if text, err := os.ReadFile(filepath.Join(base, e.Name())); err == nil {
+		if text, err := input.ReadBytes(filepath.Join(base, e.Name()), input.MaxFile); err == nil {
 			dir := filepath.Clean(string(text))
 			all[dir] = shareRecord{Dir: dir}
 		}

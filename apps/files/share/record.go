@@ -19,7 +19,9 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/apps/control"
 	"github.com/tapestry-dolr/tapestry/apps/files/content"
+	"github.com/tapestry-dolr/tapestry/apps/files/folder"
 	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 	"github.com/tapestry-dolr/tapestry/internal/base/localpath"
 )
 
@@ -146,7 +148,7 @@ func (s *Service) restoreShares(ctx context.Context) error {
 // or release 0.3.0 may have left the record behind.
 func (s *Service) restoreShare(ctx context.Context, r shareRecord) error {
 	path := s.store.manifestPath(r.Dir)
-	manifest, readErr := os.ReadFile(path)
+	manifest, readErr := input.ReadBytes(path, folder.MaxManifest)
 	f := sharedFile{tapestry.GUIDFromBytes(manifest), path}
 	for _, g := range []tapestry.GUID{f.guid, r.Current.GUID} { // They differ if the file is damaged.
 		if err := s.relocateManifest(ctx, r.Dir, sharedFile{g, path}); err != nil {

@@ -60,11 +60,14 @@ func Lines(file string, r io.Reader) iter.Seq2[Line, error] {
 }
 
 // readLine reads the next line. If the line is too long, it returns the first MaxLine bytes and
-// discards the rest. err is nil if the line ended with a newline.
+// discards the rest, up to MaxFile bytes. err is nil if the line ended with a newline.
 func readLine(b *bufio.Reader) (text string, long bool, err error) {
 	slice, err := b.ReadSlice('\n')
 	text = string(slice)
-	for errors.Is(err, bufio.ErrBufferFull) {
+	for size := MaxLine; errors.Is(err, bufio.ErrBufferFull); size += MaxLine {
+		if size > MaxFile {
+			return "", true, fmt.Errorf("the line is longer than %d MiB: want a text with one entry in each line", MaxFile>>20)
+		}
 		long = true
 		_, err = b.ReadSlice('\n')
 	}

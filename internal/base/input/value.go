@@ -10,7 +10,7 @@ import (
 // Value reads a file that contains a single value, such as a token, and strips spaces and quotes
 // from around it. Blank lines and lines that begin with # are skipped.
 func Value(file string, r io.Reader) (string, error) {
-	b, err := io.ReadAll(io.LimitReader(NewReader(r), MaxLine))
+	b, err := io.ReadAll(NewReader(r))
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", file, err)
 	}

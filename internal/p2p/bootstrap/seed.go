@@ -1,10 +1,10 @@
 package bootstrap
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -79,14 +79,13 @@ func checkPeerAddr(a multiaddr.Multiaddr) error {
 // ReadFile reads a file with one seed per line. It skips blank lines and # comments. It returns the
 // valid seeds together with an error that gives the file name and line number of each invalid line.
 func ReadFile(path string) ([]Seed, error) {
-	f, err := os.Open(path)
+	text, err := input.ReadBytes(path, input.MaxFile)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
 	var all []Seed
 	var errs []error
-	for line, err := range input.Lines(path, f) {
+	for line, err := range input.Lines(path, bytes.NewReader(text)) {
 		if err != nil {
 			errs = append(errs, err)
 			continue

@@ -6,12 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
+
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
+
+// maxFile is the size limit of a file of reports, in bytes.
+const maxFile = 256 << 20
 
 // ReadFile reads a JSON file that holds one report or an array of reports.
 func ReadFile(name string) (all []Report, err error) {
-	data, err := os.ReadFile(name)
+	data, err := input.ReadBytes(name, maxFile)
 	if failed := new(fs.PathError); errors.As(err, &failed) {
 		return nil, failed.Err // the caller adds the file name
 	} else if err != nil {

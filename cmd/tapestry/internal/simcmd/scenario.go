@@ -1,25 +1,25 @@
 package simcmd
 
 import (
+	"bytes"
 	"fmt"
-	"os"
 	"strings"
 
 	"github.com/spf13/pflag"
 
 	"github.com/tapestry-dolr/tapestry/apps/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // readScenario sets flags from a YAML file, skipping those given on the command line. A repeatable
 // flag takes a list.
 func readScenario(path string, flags *pflag.FlagSet) error {
-	f, err := os.Open(path)
+	text, err := input.ReadBytes(path, config.MaxFile)
 	if err != nil {
 		return fmt.Errorf("--scenario: %w", err)
 	}
-	defer f.Close()
-	entries, err := config.ReadYAML(path, f)
+	entries, err := config.ReadYAML(path, bytes.NewReader(text))
 	if err != nil {
 		return err
 	}
