@@ -31,6 +31,7 @@ func (d *Daemon) watchState() error {
 		}
 		return all
 	})
+	d.retries.Go(d.verifyStore)
 	d.retries.Go(func() {
 		for job.Sleep(d.retries.Context(), stateCheckInterval) {
 			err := d.keepLockAndSocket()

@@ -16,6 +16,7 @@ type Readings struct {
 	Machine  control.Machine
 	Daemon   *Daemon // nil if no daemon is running
 	Runtimes []Runtime
+	Stopped  []tapestry.Condition // of the state directory, if no daemon is running
 }
 
 // Daemon holds the readings obtained from a running daemon.
@@ -51,6 +52,9 @@ func Judge(r Readings) (all []Finding) {
 		all = append(all, Finding{"daemon", Unknown, "not running, so only this host is checked", []string{
 			"sudo systemctl start tapestry     # or however this daemon is started",
 		}})
+		for _, c := range r.Stopped {
+			all = append(all, findingOf(c))
+		}
 		return append(append(all, buffers(r.Machine)), routes(r.Machine, nil)...)
 	}
 	all = append(all, state(d.Status)...)

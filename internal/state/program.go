@@ -87,7 +87,9 @@ func OpenProgram(r Request) (*Program, error) {
 		err = p.selectOverlay(r)
 	}
 	if err == nil {
-		p.Overlay.RecoverNetwork(p.Store, r.Network, r.DefaultNetwork)
+		_, err = p.Overlay.RecoverNetwork(p.Store, r.Network, r.DefaultNetwork)
+	}
+	if err == nil {
 		p.Overlay.Network, err = p.Overlay.NetworkFor(r.Network, r.DefaultNetwork)
 	}
 	if err == nil && p.Member && !r.HasSeeds { // Seeds may lead to another overlay.

@@ -19,6 +19,8 @@ import (
 	"github.com/ipfs/go-datastore/query"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
@@ -47,7 +49,7 @@ func isBlank(data []byte) bool { return len(bytes.Trim(data, blank)) == 0 }
 
 // keepDamaged copies a damaged file that is about to be replaced, unless it is empty.
 func keepDamaged(path string) error {
-	data, err := os.ReadFile(path)
+	data, err := input.ReadBytes(path, maxRosterFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -85,7 +87,7 @@ func (o *Overlay) Inspect(t *token.Token) {
 	_, err := ReadSecrets(o.Path)
 	text, _ := ReadText(o.Path)
 	isLonger := func(secret string) bool { return secret != text && strings.HasPrefix(secret, text) }
-	raw, _ := os.ReadFile(o.Path)
+	raw, _ := input.ReadBytes(o.Path, input.MaxKeyFile)
 	mayBeCut := err == nil && t != nil && !slices.Contains(t.Secrets, text) && !bytes.HasSuffix(raw, []byte("\n"))
 	o.SecretDamaged = isDamage(err) || (mayBeCut && slices.ContainsFunc(t.Secrets, isLonger))
 	if t == nil && truncatedSecret.MatchString(text) {
@@ -152,19 +154,19 @@ func (o *Overlay) checkInfoRepair(t *token.Token) error {
 
 // RecoverNetwork takes the overlay's name from the datastore if it was lost with OverlayFile, and
 // reports whether it has done so. The node would otherwise start alone, without its data.
-func (o *Overlay) RecoverNetwork(store datastore.Datastore, setting, byDefault string) bool {
+func (o *Overlay) RecoverNetwork(store datastore.Datastore, setting, byDefault string) (bool, error) {
 	if !o.infoLost || o.Network != "" || setting != byDefault {
-		return false
+		return false, nil
 	}
 	var only string
 	for e, err := range datastore.QueryIter(context.Background(), store, query.Query{Prefix: "/tapestry", KeysOnly: true}) {
 		name, _, _ := strings.Cut(strings.TrimPrefix(e.Key, "/tapestry/"), "/")
 		ambiguous := only != "" && name != only
 		if err != nil || name == byDefault || ambiguous {
-			return false
+			return false, overlay.DatastoreError(err)
 		}
 		only = name
 	}
 	o.Network = only
-	return only != ""
+	return only != "", nil
 }

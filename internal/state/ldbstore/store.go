@@ -98,7 +98,7 @@ func openLevelDB(dir string) func() (datastore.Batching, error) {
 		if err != nil {
 			return nil, err // returning db would yield a non-nil interface holding a nil pointer
 		}
-		return db, nil
+		return &levelDB{Datastore: db}, nil
 	}
 }
 

@@ -1,12 +1,12 @@
 package ldbstore
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"io/fs"
 	"math"
 	"slices"
+	"sync"
 
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-datastore/query"
@@ -14,7 +14,6 @@ import (
 	ldberrors "github.com/syndtr/goleveldb/leveldb/errors"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
-	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
 // A view reads a database without modifying its directory. LevelDB's own read-only mode does not
@@ -22,7 +21,8 @@ import (
 type view struct {
 	db      *leveldb.DB
 	disk    storage.Storage
-	damaged bool // the manifest does not describe the files, so the view has rebuilt it
+	damaged bool         // the manifest does not describe the files, so the view has rebuilt it
+	closeMu sync.RWMutex // see iterate
 }
 
 // OpenView opens the database in dir for reading. No process may have it open for writing.
@@ -36,6 +36,9 @@ func openView(dir string) (*view, error) {
 	}
 	if err != nil {
 		return nil, err
+	}
+	if err := checkLogs(disk); err != nil {
+		return nil, errors.Join(err, disk.Close())
 	}
 	// A compaction would move tables into memory.
 	options := &opt.Options{DisableSeeksCompaction: true, CompactionL0Trigger: math.MaxInt32, CompactionTotalSize: math.MaxInt32}
@@ -54,7 +57,11 @@ func openView(dir string) (*view, error) {
 }
 
 // Close implements io.Closer.
-func (v *view) Close() error { return errors.Join(v.db.Close(), v.disk.Close()) }
+func (v *view) Close() error {
+	v.closeMu.Lock()
+	defer v.closeMu.Unlock()
+	return errors.Join(v.db.Close(), v.disk.Close())
+}
 
 // Get implements datastore.Read.
 func (v *view) Get(_ context.Context, k datastore.Key) ([]byte, error) {
@@ -75,24 +82,7 @@ func (v *view) GetSize(ctx context.Context, k datastore.Key) (int, error) {
 
 // Query implements datastore.Read.
 func (v *view) Query(_ context.Context, q query.Query) (query.Results, error) {
-	i := v.db.NewIterator(util.BytesPrefix(datastore.NewKey(q.Prefix).Bytes()), nil)
-	ended := false
-	return query.NaiveQueryApply(q, query.ResultsFromIterator(q, query.Iterator{
-		Next: func() (query.Result, bool) {
-			if ended {
-				return query.Result{}, false
-			}
-			ended = !i.Next()
-			if ended {
-				return query.Result{Error: i.Error()}, i.Error() != nil
-			}
-			return query.Result{Entry: query.Entry{Key: string(i.Key()), Value: bytes.Clone(i.Value()), Size: len(i.Value())}}, true
-		},
-		Close: func() error {
-			i.Release()
-			return nil
-		},
-	})), nil
+	return iterate(v.db, &v.closeMu, q), nil
 }
 
 // copyOnWrite is a storage that has the files of disk, and creates new ones in the embedded one.

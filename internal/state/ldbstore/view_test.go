@@ -14,7 +14,6 @@ import (
 
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-datastore/query"
-	leveldb "github.com/ipfs/go-ds-leveldb"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
@@ -121,7 +120,7 @@ func TestStoreMatchesModel(t *testing.T) {
 					t.Fatalf("seed %d, run %d: %v; the store reports %v", seed, run, err, s.Err())
 				}
 				if limit == plenty && random.IntN(3) == 0 { // This appends to the manifest.
-					err := s.db.(*leveldb.Datastore).DB.CompactRange(util.Range{})
+					err := s.db.(*levelDB).DB.CompactRange(util.Range{})
 					if !wasLimited || !atomicfile.DiskUnwritable(err) { // LevelDB repeats an earlier error.
 						must(t, err)
 					}
@@ -143,7 +142,7 @@ func TestIntactManifestIsNotRebuilt(t *testing.T) {
 		s := mustOpen(t, dir)
 		must(t, put(s, fmt.Sprint(run)))
 		if run == 2 {
-			must(t, s.db.(*leveldb.Datastore).DB.CompactRange(util.Range{}))
+			must(t, s.db.(*levelDB).DB.CompactRange(util.Range{}))
 		}
 		must(t, s.Close())
 		v, err := openView(dir)
@@ -174,7 +173,7 @@ func TestCompactionDeletesRecoveredTable(t *testing.T) {
 			t.Fatal("opening the store has not recovered a table")
 		}
 		must(t, s.Delete(t.Context(), datastore.NewKey("a")))
-		must(t, s.db.(*leveldb.Datastore).DB.CompactRange(util.Range{}))
+		must(t, s.db.(*levelDB).DB.CompactRange(util.Range{}))
 		if left := tables(); len(left) > 0 {
 			t.Errorf("tables remain after the compaction: %v", left)
 		}

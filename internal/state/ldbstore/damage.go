@@ -1,0 +1,127 @@
+package ldbstore
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"syscall"
+
+	"github.com/ipfs/go-datastore"
+	"github.com/ipfs/go-datastore/query"
+	leveldb "github.com/ipfs/go-ds-leveldb"
+	goleveldb "github.com/syndtr/goleveldb/leveldb"
+	ldberrors "github.com/syndtr/goleveldb/leveldb/errors"
+	"github.com/syndtr/goleveldb/leveldb/journal"
+	"github.com/syndtr/goleveldb/leveldb/opt"
+	"github.com/syndtr/goleveldb/leveldb/storage"
+	"github.com/syndtr/goleveldb/leveldb/util"
+)
+
+// ErrDamaged means that some records of a database cannot be read.
+var ErrDamaged = errors.New("the datastore is damaged: restore it from a backup, or move it away and publish again")
+
+// A levelDB reports the error that ends a query. go-ds-leveldb takes it for the end of the results.
+type levelDB struct {
+	*leveldb.Datastore
+	closeMu sync.RWMutex // see iterate
+}
+
+// Query implements datastore.Read.
+func (d *levelDB) Query(_ context.Context, q query.Query) (query.Results, error) {
+	return iterate(d.DB, &d.closeMu, q), nil
+}
+
+// Close implements io.Closer.
+func (d *levelDB) Close() error {
+	d.closeMu.Lock()
+	defer d.closeMu.Unlock()
+	return d.Datastore.Close()
+}
+
+// iterate runs a query. Each step holds closeMu, because db must not be closed during one.
+func iterate(db *goleveldb.DB, closeMu *sync.RWMutex, q query.Query) query.Results {
+	prefix := bytes.TrimSuffix(datastore.NewKey(q.Prefix).Bytes(), []byte("/"))
+	closeMu.RLock()
+	defer closeMu.RUnlock()
+	// A cached block would hide later damage on the disk.
+	i := db.NewIterator(util.BytesPrefix(append(prefix, '/')), &opt.ReadOptions{DontFillCache: true})
+	ended := false
+	next := func() (r query.Result, ok bool) {
+		closeMu.RLock()
+		defer closeMu.RUnlock()
+		if ended {
+			return r, false
+		}
+		ended = !i.Next()
+		if ended {
+			r.Error = i.Error()
+			if ldberrors.IsCorrupted(r.Error) || errors.Is(r.Error, syscall.EIO) {
+				r.Error = fmt.Errorf("%w: %w", r.Error, ErrDamaged)
+			}
+			return r, r.Error != nil
+		}
+		r.Entry = query.Entry{Key: string(i.Key()), Size: len(i.Value())}
+		if !q.KeysOnly {
+			r.Value = append([]byte{}, i.Value()...)
+		}
+		return r, true
+	}
+	rest := q
+	rest.Prefix = ""
+	if slices.Equal(q.Orders, []query.Order{query.OrderByKey{}}) { // Sorting would load all results.
+		rest.Orders = nil
+	}
+	return query.NaiveQueryApply(rest, query.ResultsFromIterator(q, query.Iterator{Next: next, Close: func() error {
+		closeMu.RLock()
+		defer closeMu.RUnlock()
+		i.Release()
+		return nil
+	}}))
+}
+
+// Verify reads all records of a database, and returns the error that prevents that.
+func Verify(ctx context.Context, db datastore.Read) error {
+	for _, err := range datastore.QueryIter(ctx, db, query.Query{KeysOnly: true}) {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkLogs returns an error if a write-ahead log has an intact record after a damaged one, which
+// LevelDB would skip. Each write is synced, so a crash can damage only the last record.
+func checkLogs(disk storage.Storage) error {
+	logs, _ := disk.List(storage.TypeJournal) // Opening the database reports the errors.
+	for _, log := range logs {
+		if f, err := disk.Open(log); err == nil && hasGap(f) {
+			return fmt.Errorf("checksum mismatch in %v: %w", log, ErrDamaged)
+		}
+	}
+	return nil
+}
+
+// hasGap does the work of checkLogs for one log, which it closes.
+func hasGap(log io.ReadCloser) bool {
+	defer log.Close()
+	dropped := new(dropFlag)
+	records := journal.NewReader(log, dropped, false, true)
+	for {
+		r, err := records.Next()
+		if err != nil {
+			return false
+		}
+		if _, err := io.Copy(io.Discard, r); err == nil && *dropped {
+			return true
+		}
+	}
+}
+
+type dropFlag bool
+
+// Drop implements journal.Dropper.
+func (d *dropFlag) Drop(error) { *d = true }
