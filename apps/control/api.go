@@ -243,7 +243,19 @@ type Hop struct {
 type StatusRequest struct {
 	Wait  bool `json:"wait"`
 	Files bool `json:"files,omitempty"` // check each published file on disk
+	// Only, if not nil, permits the daemon to omit other files from StatusReply.Objects.
+	Only *FileSelection `json:"only,omitempty"`
 }
+
+// A FileSelection selects the published files at and below Paths, the manifests of all folders if
+// there is a path, the files of GUIDs, and all files with the same content as one of these.
+type FileSelection struct {
+	Paths [][]byte        `json:"paths,omitempty"` // bytes, because they need not be UTF-8
+	GUIDs []tapestry.GUID `json:"guids,omitempty"`
+}
+
+// BriefStatus asks for the status without the published files.
+var BriefStatus = StatusRequest{Only: &FileSelection{}}
 
 // StatusReply is the daemon's state.
 type StatusReply struct {

@@ -1,12 +1,12 @@
 package content
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"io"
 	"io/fs"
-	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -17,6 +17,7 @@ import (
 	"github.com/multiformats/go-multihash"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/base/localpath"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -25,13 +26,14 @@ const App tapestry.AppID = "content"
 
 // Item is one file that is served.
 type Item struct {
-	GUID   tapestry.GUID
-	Name   string // the path under which from opens it
-	Size   int64
-	SHA256 []byte // of the whole file; nil if an earlier version has hashed it
-	from   fs.FS
-	hashed *hashed
-	states *states // nil if the file has only one chunk
+	GUID      tapestry.GUID
+	Unmounted uint32 // opaque: the disks that package share found missing when it published the file
+	Name      string // the path under which from opens it
+	Size      int64
+	SHA256    []byte // of the whole file; nil if an earlier version has hashed it
+	from      fs.FS
+	hashed    *hashed
+	states    *states // nil if the file has only one chunk
 }
 
 // errChanged is the answer of a server whose file is not the one that was published any more.
@@ -180,6 +182,7 @@ type Shelf struct {
 	files map[tapestry.GUID][]Item // files with the same bytes, the latest last
 	// positions has the index in files by name, for the objects with more than maxSearched files.
 	positions map[tapestry.GUID]map[string]int
+	paths     pathTree
 }
 
 // maxSearched is the number of equal files up to which a search saves the memory of a map.
@@ -196,12 +199,14 @@ func (s *Shelf) put(item Item) {
 	if s.files == nil {
 		s.files = map[tapestry.GUID][]Item{}
 		s.positions = map[tapestry.GUID]map[string]int{}
+		s.paths = pathTree{}
 	}
 	g := item.GUID
 	if i, ok := s.position(g, item.Name); ok {
 		s.files[g][i] = item
 		return
 	}
+	s.paths.add(fileID{item.Name, g})
 	all := append(s.files[g], item)
 	s.files[g] = all
 	if len(all) <= maxSearched {
@@ -238,7 +243,14 @@ func (s *Shelf) Lookup(g tapestry.GUID, name string) (Item, bool) {
 func (s *Shelf) Drop(g tapestry.GUID) []Item {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return s.drop(g)
+}
+
+func (s *Shelf) drop(g tapestry.GUID) []Item {
 	all := s.files[g]
+	for _, item := range all {
+		s.paths.remove(fileID{item.Name, g})
+	}
 	delete(s.files, g)
 	delete(s.positions, g)
 	return all
@@ -262,8 +274,7 @@ func (s *Shelf) Split(g tapestry.GUID, names map[string]bool) (named, others []I
 func (s *Shelf) Keep(g tapestry.GUID, items []Item) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.files, g)
-	delete(s.positions, g)
+	s.drop(g)
 	for _, item := range slices.Backward(items) {
 		s.put(item)
 	}
@@ -352,36 +363,48 @@ func (s *Shelf) GUIDs() []tapestry.GUID {
 	return slices.AppendSeq(make([]tapestry.GUID, 0, len(s.files)), maps.Keys(s.files))
 }
 
-// matching yields the files whose names match, in no particular order.
-func (s *Shelf) matching(match func(name string) bool) iter.Seq[Item] {
-	return func(yield func(Item) bool) {
-		s.mu.RLock()
-		defer s.mu.RUnlock()
-		for _, items := range s.files {
-			for i := range items {
-				if match(items[i].Name) && !yield(items[i]) {
-					return
-				}
-			}
-		}
-	}
+// HasBelow reports whether the directory dir has files on the shelf.
+func (s *Shelf) HasBelow(dir string) bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.paths[localpath.Key(dir)] != nil
 }
 
-// Count returns the number of files whose names match.
-func (s *Shelf) Count(match func(name string) bool) (n int) {
-	for range s.matching(match) {
-		n++
-	}
+// Count returns the number of files at and below the paths.
+func (s *Shelf) Count(paths ...string) (n int) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	s.paths.walk(paths, func(fileID) { n++ })
 	return n
 }
 
-// Select lists the files whose names match, by name.
-func (s *Shelf) Select(match func(name string) bool) []Item {
-	all := slices.Grow([]Item(nil), s.Count(match)) // Growing a large slice would take several times its memory.
-	all = slices.AppendSeq(all, s.matching(match))
-	slices.SortFunc(all, func(a, b Item) int { return strings.Compare(a.Name, b.Name) })
-	return all
+// At lists the files at and below the paths, by name. Its cost does not depend on the other files.
+func (s *Shelf) At(paths ...string) []Item {
+	all := make([]Item, 0, s.Count(paths...)) // Growing a large slice would take several times its memory.
+	s.mu.RLock()
+	s.paths.walk(paths, func(f fileID) {
+		i, _ := s.position(f.guid, f.name)
+		all = append(all, s.files[f.guid][i])
+	})
+	s.mu.RUnlock()
+	return SortItems(all)
 }
 
 // Items lists the files on the shelf, by name.
-func (s *Shelf) Items() []Item { return s.Select(func(string) bool { return true }) }
+func (s *Shelf) Items() []Item {
+	s.mu.RLock()
+	all := slices.Concat(slices.Collect(maps.Values(s.files))...)
+	s.mu.RUnlock()
+	return SortItems(all)
+}
+
+// SortItems sorts files by name, and removes repetitions.
+func SortItems(all []Item) []Item {
+	slices.SortFunc(all, func(a, b Item) int {
+		if order := strings.Compare(a.Name, b.Name); order != 0 {
+			return order
+		}
+		return bytes.Compare(a.GUID[:], b.GUID[:])
+	})
+	return slices.CompactFunc(all, func(a, b Item) bool { return a.GUID == b.GUID && a.Name == b.Name })
+}

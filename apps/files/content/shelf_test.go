@@ -1,11 +1,15 @@
 package content
 
 import (
+	"math/rand/v2"
+	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"testing"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/base/localpath"
 )
 
 func TestShelfWithEqualFiles(t *testing.T) {
@@ -31,5 +35,42 @@ func TestShelfWithEqualFiles(t *testing.T) {
 				t.Fatalf("file %d of %d: %+v, %v", i, n, item, ok)
 			}
 		}
+	}
+}
+
+func TestShelfFindsPathsLikeAScan(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	path := func() string {
+		name := string(filepath.Separator)
+		for range random.IntN(4) {
+			name = filepath.Join(name, []string{"a", "ab", "a.b"}[random.IntN(3)])
+		}
+		return name
+	}
+	var s Shelf
+	for range 3000 {
+		g := tapestry.GUID{byte(random.IntN(4))}
+		switch _, others := s.Split(g, map[string]bool{path(): true}); {
+		case random.IntN(5) == 0:
+			s.Drop(g)
+		case random.IntN(3) == 0 && len(others) > 0:
+			s.Keep(g, others)
+		default:
+			s.Put(Item{GUID: g, Name: filepath.Join(path(), "a")})
+		}
+		a, b := path(), path()
+		want := slices.DeleteFunc(s.Items(), func(i Item) bool { return !localpath.Within(i.Name, a) && !localpath.Within(i.Name, b) })
+		if got := s.At(a, b); !slices.EqualFunc(got, want, func(x, y Item) bool { return x.GUID == y.GUID && x.Name == y.Name }) {
+			t.Fatalf("at %s and %s: %v, want %v", a, b, got, want)
+		}
+		if s.HasBelow(a) != slices.ContainsFunc(want, func(i Item) bool { return i.Name != a && localpath.Within(i.Name, a) }) {
+			t.Fatalf("HasBelow(%s) is wrong for %v", a, want)
+		}
+	}
+	for _, g := range s.GUIDs() {
+		s.Drop(g)
+	}
+	if len(s.paths) > 0 {
+		t.Errorf("an empty shelf has the directories %v", s.paths)
 	}
 }

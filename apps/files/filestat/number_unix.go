@@ -14,3 +14,10 @@ func fileNumber(info fs.FileInfo) uint64 {
 	}
 	return 0
 }
+
+// Device returns the number of the device that holds a file, or 0.
+func Device(name string) uint64 {
+	var s syscall.Stat_t
+	_ = syscall.Stat(name, &s) // An error leaves it zero.
+	return uint64(s.Dev)
+}

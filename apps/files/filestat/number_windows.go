@@ -19,3 +19,6 @@ func fileNumber(info fs.FileInfo) uint64 {
 	}
 	return high.Uint()<<32 | low.Uint()
 }
+
+// Device returns 0. The drive or link of a missing disk cannot be taken for an ordinary directory.
+func Device(string) uint64 { return 0 }

@@ -286,7 +286,7 @@ func (s *Service) replaceManifest(ctx context.Context, next *sharedFolder, manif
 	if err := s.publishAll(ctx, listing{item}, nil); err != nil {
 		return err
 	}
-	old := s.indexedAt(item.Name).without(listing{item})
+	old := listing(s.index.At(item.Name)).without(listing{item})
 	return s.withdrawFormer(ctx, s.unneeded(old))
 }
 
@@ -324,10 +324,9 @@ func (s *Service) stillServed(d *draft) (paths []string) {
 		if sh.Resolved != d.record.Resolved {
 			continue
 		}
-		known := s.indexedIn(sh.Dir)
 		for _, e := range d.Skipped {
 			name := folder.PathIn(sh.Dir, e.Path)
-			if len(known.named(name))+len(known.withPrefix(name+string(filepath.Separator))) > 0 {
+			if len(s.indexedIn(name)) > 0 {
 				paths = append(paths, name)
 			}
 		}

@@ -72,7 +72,7 @@ func TestFailedShareIsReported(t *testing.T) {
 		case "share":
 			_, err = f.s.Share(t.Context(), control.ShareRequest{Dir: f.dir})
 		case "unpublish the manifest":
-			_, err = f.s.Unpublish(t.Context(), control.UnpublishRequest{GUIDs: distinctGUIDs(f.s.indexedAt(manifest))})
+			_, err = f.s.Unpublish(t.Context(), control.UnpublishRequest{GUIDs: distinctGUIDs(f.s.index.At(manifest))})
 		default:
 			_, err = f.s.Unpublish(t.Context(), control.UnpublishRequest{GUIDs: []tapestry.GUID{guidOf("a")}})
 		}

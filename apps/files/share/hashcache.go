@@ -35,15 +35,6 @@ func (l listing) leading(name string) listing {
 	return l[:n]
 }
 
-// withPrefix returns the files whose names begin with prefix.
-func (l listing) withPrefix(prefix string) listing {
-	rest := l[l.search(prefix):]
-	if n := slices.IndexFunc(rest, func(i content.Item) bool { return !strings.HasPrefix(i.Name, prefix) }); n >= 0 {
-		return rest[:n]
-	}
-	return rest
-}
-
 func (l listing) has(f sharedFile) bool {
 	return slices.ContainsFunc(l.named(f.path), func(i content.Item) bool { return i.GUID == f.guid })
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -45,6 +46,33 @@ func (s *Service) Objects(onDisk bool) []control.Object {
 		if objects[i].State == "served" && s.watch.stateOf(o.GUID) == inTransition {
 			objects[i].State = "pending"
 		}
+	}
+	return objects
+}
+
+// Select describes the files that q selects.
+func (s *Service) Select(q control.FileSelection) []control.Object {
+	var paths []string
+	for _, path := range q.Paths {
+		paths = append(paths, string(path))
+	}
+	if len(paths) > 0 {
+		for _, sh := range s.shares.all() {
+			paths = append(paths, sh.manifest)
+		}
+	}
+	var items []content.Item
+	seen := map[tapestry.GUID]bool{}
+	for _, g := range slices.Concat(q.GUIDs, distinctGUIDs(s.index.At(paths...))) {
+		if !seen[g] {
+			_, copies := s.index.Split(g, nil)
+			items = append(items, copies...)
+			seen[g] = true
+		}
+	}
+	objects := []control.Object{}
+	for _, item := range content.SortItems(items) {
+		objects = append(objects, s.describe(item))
 	}
 	return objects
 }

@@ -3,13 +3,13 @@ package share
 import (
 	"context"
 	"path/filepath"
-	"slices"
+	"strings"
 
 	"github.com/ipfs/go-datastore"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/apps/files/content"
-	"github.com/tapestry-dolr/tapestry/internal/base/localpath"
+	"github.com/tapestry-dolr/tapestry/apps/files/filestat"
 )
 
 // A desktop deletes the mount point of a disk that is unplugged. The disk then looks like a deleted
@@ -19,45 +19,74 @@ func dirKey(dir string) datastore.Key {
 	return datastore.NewKey(tapestry.GUIDFromBytes([]byte(dir)).String())
 }
 
-// noteMounts records the mount points above and in the published paths.
-func (s *Service) noteMounts(ctx context.Context, table string, paths []string) error {
-	points := map[string]bool{}
-	for _, path := range paths {
-		resolved, err := filepath.EvalSymlinks(path)
-		if err != nil { // Nothing is published from it.
-			continue
-		}
-		for _, point := range parseMounts(table, resolved) {
-			if localpath.Within(point, resolved) {
-				point = filepath.Join(path, point[len(resolved):])
-			}
-			points[point] = true
-		}
+// A mountTable tells one request which directories are mount points.
+type mountTable struct {
+	listed    map[string]bool   // empty if the system does not list its mounts
+	unmounted map[string]uint32 // the results of Service.unmountedAbove, by directory
+	found     map[string]bool   // the mount points among those directories
+}
+
+func newMountTable(text string) *mountTable {
+	t := &mountTable{map[string]bool{}, map[string]uint32{}, map[string]bool{}}
+	for _, point := range parseMounts(text, "/") {
+		t.listed[point] = true
 	}
-	return s.saveMounts(ctx, points)
+	return t
+}
+
+func (t *mountTable) isMountPoint(dir string) bool {
+	resolved, err := filepath.EvalSymlinks(dir)
+	if err != nil || len(t.listed) > 0 {
+		return t.listed[resolved]
+	}
+	return filestat.Device(resolved) != filestat.Device(filepath.Dir(resolved))
+}
+
+// unmountedAbove returns a set of the directories above name that have been mount points, but are
+// none now. Bit n stands for the directory with n separators. Bit 0 is always set, so that the
+// records of release 0.10.0 can be told apart.
+func (s *Service) unmountedAbove(ctx context.Context, t *mountTable, name string) uint32 {
+	dir := filepath.Dir(name)
+	if dir == filepath.Dir(dir) {
+		return 1
+	}
+	if t.unmounted[dir] == 0 {
+		set := s.unmountedAbove(ctx, t, dir)
+		if t.isMountPoint(dir) {
+			t.found[dir] = true
+		} else if wasMounted, err := s.store.mounts.Has(ctx, dirKey(dir)); wasMounted || err != nil {
+			set |= 1 << min(strings.Count(dir, string(filepath.Separator)), 31)
+		}
+		t.unmounted[dir] = set
+	}
+	return t.unmounted[dir]
+}
+
+// noteMounts records the mount points above files that exist, and notes in each file the former
+// mount points above it: it is not on their disks.
+func (s *Service) noteMounts(ctx context.Context, t *mountTable, items []content.Item) error {
+	for i := range items {
+		items[i].Unmounted = s.unmountedAbove(ctx, t, items[i].Name)
+	}
+	return s.saveMounts(ctx, t.found)
 }
 
 // noteMountsOf records the mount points above stored files, which releases up to 0.9.0 have not
 // done. It does not touch their disks, which may hang.
-func (s *Service) noteMountsOf(ctx context.Context, table string, items []content.Item) error {
-	mounted, dirs, points := parseMounts(table, "/"), map[string]bool{}, map[string]bool{}
-	for _, item := range items {
-		for dir := filepath.Dir(item.Name); !dirs[dir]; dir = filepath.Dir(dir) {
-			dirs[dir] = true
-		}
-	}
-	for _, point := range mounted {
-		if known, _ := s.store.mounts.Has(ctx, dirKey(point)); dirs[point] && !known { // saveMounts reports an error.
+func (s *Service) noteMountsOf(ctx context.Context, table string) error {
+	points := map[string]bool{}
+	for _, point := range parseMounts(table, "/") {
+		if known, _ := s.store.mounts.Has(ctx, dirKey(point)); !known && s.index.HasBelow(point) { // saveMounts reports an error.
 			points[point] = true
 		}
-	}
-	if len(points) == 0 {
-		return nil
 	}
 	return s.saveMounts(ctx, points)
 }
 
 func (s *Service) saveMounts(ctx context.Context, points map[string]bool) error {
+	if len(points) == 0 {
+		return nil
+	}
 	return commit(ctx, s.store.mounts, func(b datastore.Batch) error {
 		for point := range points { // unordered: the keys are independent
 			if err := b.Put(ctx, dirKey(point), nil); err != nil {
@@ -68,20 +97,13 @@ func (s *Service) saveMounts(ctx context.Context, points map[string]bool) error 
 	})
 }
 
-// isUnplugged reports whether a directory above a file has been a mount point, and is none in the
-// table. On a system that does not list its mounts, any absent directory may have been one.
-func (s *Service) isUnplugged(ctx context.Context, name, table string) bool {
-	if table == "" {
-		return isAbsent(filepath.Dir(name))
+// isUnplugged reports whether a disk above a file has been unmounted since the file was published.
+// If the system does not list its mounts, release 0.10.0 has recorded none, so any absent directory
+// above its files may have been one.
+func (s *Service) isUnplugged(ctx context.Context, t *mountTable, f sharedFile) bool {
+	item, _ := s.index.Lookup(f.guid, f.path)
+	if item.Unmounted == 0 && len(t.listed) == 0 && isAbsent(filepath.Dir(f.path)) {
+		return true
 	}
-	for dir := filepath.Dir(name); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if wasMounted, err := s.store.mounts.Has(ctx, dirKey(dir)); !wasMounted && err == nil {
-			continue
-		}
-		resolved, err := filepath.EvalSymlinks(dir)
-		if err != nil || !slices.Contains(parseMounts(table, resolved), resolved) {
-			return true
-		}
-	}
-	return false
+	return s.unmountedAbove(ctx, t, f.path)&^item.Unmounted > 1
 }

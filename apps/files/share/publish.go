@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -22,18 +20,21 @@ import (
 // same paths is forgotten if it has been replaced, deleted or excluded, and suspended if it is
 // unreadable.
 func (s *Service) Publish(ctx context.Context, q control.PublishRequest) (control.PublishReply, error) {
-	return s.publishPaths(ctx, q, readMountTable())
+	return s.publishPaths(ctx, q, newMountTable(readMountTable()))
 }
 
-func (s *Service) publishPaths(ctx context.Context, q control.PublishRequest, mountTable string) (control.PublishReply, error) {
-	known := listing(s.index.Items())
+func (s *Service) publishPaths(ctx context.Context, q control.PublishRequest, mounts *mountTable) (control.PublishReply, error) {
+	known := listing(s.index.At(q.Paths...))
 	found, err := s.collect(ctx, osFS{}, q, hashCache{known})
 	items := found.items
-	old := listing(displaced(known, q.Paths, items))
+	old := displaced(known, items)
 	// This runs after the lock is released, and also if none of the paths exists any more.
 	defer s.reconcile(ctx, distinctGUIDs(old))
 	if err != nil {
 		return control.PublishReply{}, err
+	}
+	if err := s.noteMounts(ctx, mounts, items); err != nil {
+		s.cfg.Log.Warn("could not record the mount points of published files", "error", err)
 	}
 	reply, err := s.publishItems(ctx, items, known, found.dirs...)
 	if err != nil {
@@ -48,11 +49,8 @@ func (s *Service) publishPaths(ctx context.Context, q control.PublishRequest, mo
 	for _, item := range items {
 		current[item.Name] = true
 	}
-	if err := s.noteMounts(ctx, mountTable, q.Paths); err != nil {
-		s.cfg.Log.Warn("could not record the mount points of published files", "error", err)
-	}
 	isObsolete := func(f sharedFile) bool {
-		return current[f.path] || found.excludes(f.path) || (isDeleted(f.path) && !s.isUnplugged(ctx, f.path, mountTable))
+		return current[f.path] || found.excludes(f.path) || (isDeleted(f.path) && !s.isUnplugged(ctx, mounts, f))
 	}
 	if err := s.withdrawFormer(ctx, s.unneeded(s.itemsOf(old.files(), isObsolete))); err != nil {
 		s.cfg.Log.Warn("could not withdraw the former versions of published files; will retry", "error", err)
@@ -185,20 +183,16 @@ func objectOf(item content.Item) control.Object {
 	return control.Object{GUID: item.GUID, Path: item.Name, Size: item.Size}
 }
 
-// displaced returns the files of known that are at or below paths but are not among items: earlier
-// versions, and files that were deleted or have become unreadable.
-func displaced(known listing, paths []string, items []content.Item) (old []content.Item) {
+// displaced returns the files of known that are not among items: earlier versions, and files that
+// were deleted or have become unreadable.
+func displaced(known listing, items []content.Item) (old listing) {
 	current := make(map[string]tapestry.GUID, len(items))
 	for _, item := range items {
 		current[item.Name] = item.GUID
 	}
-	const separator = string(filepath.Separator)
-	for _, path := range paths {
-		below := strings.TrimSuffix(filepath.Clean(path), separator) + separator
-		for _, item := range slices.Concat(known.named(path), known.withPrefix(below)) {
-			if current[item.Name] != item.GUID {
-				old = append(old, item)
-			}
+	for _, item := range known {
+		if current[item.Name] != item.GUID {
+			old = append(old, item)
 		}
 	}
 	return old

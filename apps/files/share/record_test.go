@@ -69,7 +69,7 @@ func TestShareOfReleaseIsMigrated(t *testing.T) {
 	// clock ticks.
 	f.must(os.WriteFile(f.s.store.manifestPath(f.dir)+dirSuffix, []byte(f.dir), 0o600))
 	f.must(f.s.store.shares.Delete(t.Context(), shareKey(f.dir)))
-	stored := f.s.indexedAt(f.s.store.manifestPath(f.dir))[0]
+	stored := f.s.index.At(f.s.store.manifestPath(f.dir))[0]
 	f.must(f.s.store.write(t.Context(), listing{content.Restored(osFS{}, stored, time.Now().Add(time.Hour))}))
 	for range 2 {
 		f.moveState()

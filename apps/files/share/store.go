@@ -42,17 +42,18 @@ type store struct {
 
 // fileRecord is the stored form of one file.
 type fileRecord struct {
-	Path    string        `json:"path"`
-	Bytes   []byte        `json:"bytes,omitempty"` // the raw path if it is not valid UTF-8, which JSON cannot represent
-	Size    int64         `json:"size"`
-	Changed time.Time     `json:"changed"` // modification time
-	SHA256  []byte        `json:"sha256,omitempty"`
-	Inode   content.Inode `json:"inode,omitzero"` // see hashCache
+	Path      string        `json:"path"`
+	Bytes     []byte        `json:"bytes,omitempty"` // the raw path if it is not valid UTF-8, which JSON cannot represent
+	Size      int64         `json:"size"`
+	Changed   time.Time     `json:"changed"` // modification time
+	SHA256    []byte        `json:"sha256,omitempty"`
+	Inode     content.Inode `json:"inode,omitzero"`      // see hashCache
+	Unmounted uint32        `json:"unmounted,omitempty"` // see Service.unmountedAbove
 }
 
 // recordOf returns the record for an item.
 func recordOf(i content.Item) fileRecord {
-	f := fileRecord{Path: i.Name, Size: i.Size, Changed: i.Changed(), SHA256: i.SHA256, Inode: i.Inode()}
+	f := fileRecord{Path: i.Name, Size: i.Size, Changed: i.Changed(), SHA256: i.SHA256, Inode: i.Inode(), Unmounted: i.Unmounted}
 	if !utf8.ValidString(i.Name) {
 		f.Bytes = []byte(i.Name)
 	}
@@ -228,7 +229,7 @@ func (s *store) read(ctx context.Context) (map[tapestry.GUID][]content.Item, err
 		if err != nil {
 			return nil, fmt.Errorf("%w: file %s is corrupt: %w", tapestry.ErrDatastore, entry.Key, err)
 		}
-		item := content.Restored(osFS{}, content.Item{GUID: g, SHA256: r.SHA256, Name: r.path(key), Size: r.Size}, r.Changed)
+		item := content.Restored(osFS{}, content.Item{GUID: g, SHA256: r.SHA256, Name: r.path(key), Size: r.Size, Unmounted: r.Unmounted}, r.Changed)
 		item.SetInode(r.Inode)
 		all[g] = append(all[g], item)
 	}

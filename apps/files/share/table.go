@@ -11,6 +11,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/apps/control"
+	"github.com/tapestry-dolr/tapestry/apps/files/content"
 	"github.com/tapestry-dolr/tapestry/apps/files/folder"
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
 	"github.com/tapestry-dolr/tapestry/internal/base/localpath"
@@ -59,14 +60,13 @@ func (sh *sharedFolder) lists(f sharedFile) bool {
 func (s *Service) indexedIn(dir string) listing {
 	manifest := s.store.manifestPath(dir)
 	manifests := filepath.Dir(manifest)
-	inDir := func(name string) bool { return localpath.Within(name, dir) && !localpath.Within(name, manifests) }
 	// Usually these are just the files of the directory's share, which are sorted already.
-	if sh := s.shares.at(manifest); sh != nil && s.index.Count(inDir) == len(sh.files) {
+	if sh := s.shares.at(manifest); sh != nil && s.index.Count(dir) == len(sh.files) {
 		if items, ok := s.lookupAll(sh.files); ok {
 			return items
 		}
 	}
-	return s.index.Select(inDir)
+	return slices.DeleteFunc(s.index.At(dir), func(i content.Item) bool { return localpath.Within(i.Name, manifests) })
 }
 
 // lookupAll returns the items of files, if the index has them all.
@@ -78,11 +78,6 @@ func (s *Service) lookupAll(files []sharedFile) (items listing, ok bool) {
 		}
 	}
 	return items, true
-}
-
-// indexedAt returns the versions of a file that are in the index.
-func (s *Service) indexedAt(path string) listing {
-	return s.index.Select(func(name string) bool { return name == path })
 }
 
 // A shareTable holds the shares. It is safe for concurrent use.

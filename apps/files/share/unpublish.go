@@ -7,9 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/ipfs/go-datastore"
-	"github.com/ipfs/go-datastore/query"
-
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/apps/control"
 	"github.com/tapestry-dolr/tapestry/apps/files/content"
@@ -36,7 +33,7 @@ func (s *Service) Unpublish(ctx context.Context, q control.UnpublishRequest) (co
 	}
 	var items []content.Item
 	for _, sh := range leaving {
-		items = append(items, s.indexedAt(sh.manifest)...)
+		items = append(items, listing(s.index.At(sh.manifest))...)
 		items = append(items, s.indexedIn(sh.Dir)...)
 	}
 	items = slices.DeleteFunc(items, func(i content.Item) bool { return named[i.GUID] })
@@ -113,10 +110,16 @@ func (s *Service) withdraw(ctx context.Context, q control.UnpublishRequest) (con
 	if len(reply.Failed) > 0 && !errors.Is(err, tapestry.ErrDatastore) && s.node.State() == tapestry.StateActive {
 		done, reply.Failed = s.completeWithdrawals(done, reply.Failed)
 	}
-	for some := range slices.Chunk(done, fileBatch) {
-		s.drop(some)
+	dirs := map[string]bool{}
+	for _, f := range q.Files {
+		dirs[filepath.Dir(f.Path)] = true
 	}
-	if err := s.pruneRoots(ctx); err != nil {
+	for some := range slices.Chunk(done, fileBatch) {
+		for _, item := range s.drop(some) {
+			dirs[filepath.Dir(item.Name)] = true
+		}
+	}
+	if err := s.pruneRoots(ctx, dirs); err != nil {
 		s.cfg.Log.Warn("could not delete the records of withdrawn directories", "error", err)
 	}
 	reply.GUIDs = append(reply.GUIDs, done...)
@@ -126,31 +129,21 @@ func (s *Service) withdraw(ctx context.Context, q control.UnpublishRequest) (con
 	return reply, nil
 }
 
-// pruneRoots deletes the records of the published directories that have no file in the index. The
-// caller holds the files lock.
-func (s *Service) pruneRoots(ctx context.Context) error {
+// pruneRoots deletes the records of the published directories at and above dirs that have no file
+// in the index. The caller holds the files lock.
+func (s *Service) pruneRoots(ctx context.Context, dirs map[string]bool) error {
 	if s.node.State() > tapestry.StateActive { // See rollBack.
 		return nil
 	}
-	unused := map[datastore.Key]bool{}
-	for entry, err := range datastore.QueryIter(ctx, s.store.roots, query.Query{KeysOnly: true}) {
-		if err != nil {
-			return err
-		}
-		unused[datastore.NewKey(entry.Key)] = true
-	}
-	seen := map[string]bool{}
-	s.index.Count(func(name string) bool { // Unlike Items, it neither copies nor sorts.
-		for dir := name; len(unused) > 0 && !seen[filepath.Dir(dir)]; {
-			dir = filepath.Dir(dir)
-			seen[dir] = true
-			delete(unused, dirKey(dir))
-		}
-		return false
-	})
-	for key := range unused { // unordered: the records are independent
-		if err := s.store.roots.Delete(ctx, key); err != nil {
-			return err
+	for dir := range dirs { // unordered: the records are independent
+		for below := ""; dir != below && !s.index.HasBelow(dir); below, dir = dir, filepath.Dir(dir) {
+			isRoot, err := s.store.roots.Has(ctx, dirKey(dir))
+			if isRoot {
+				err = s.store.roots.Delete(ctx, dirKey(dir))
+			}
+			if err != nil {
+				return err
+			}
 		}
 	}
 	return nil
@@ -230,10 +223,9 @@ func byObject(files []control.Object) (guids []tapestry.GUID, names map[tapestry
 }
 
 // drop removes withdrawn objects from the file index and deletes their records. If the deletion
-// fails, restoreIndex retries it at the next start.
-func (s *Service) drop(guids []tapestry.GUID) {
+// fails, restoreIndex retries it at the next start. It returns their files.
+func (s *Service) drop(guids []tapestry.GUID) (items []content.Item) {
 	s.watch.set(guids, notSuspended)
-	var items []content.Item
 	for _, g := range guids {
 		items = append(items, s.unindex(g)...)
 	}
@@ -243,6 +235,7 @@ func (s *Service) drop(guids []tapestry.GUID) {
 	if err := s.store.remove(ctx, items); err != nil && !errors.Is(err, context.Canceled) {
 		s.cfg.Log.Warn("could not delete the records of withdrawn files", "error", err)
 	}
+	return items
 }
 
 // unindex stops serving g, also from a recent download, and returns its files.

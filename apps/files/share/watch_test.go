@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -60,10 +61,19 @@ func TestPublishKeepsFilesOfUnmountedDisk(t *testing.T) {
 	f.want("a", "b")
 }
 
+// forgetMounts turns the records of files into those of release 0.10.0.
+func (f *fileFixture) forgetMounts() {
+	items := f.s.Items()
+	for i := range items {
+		items[i].Unmounted = 0
+	}
+	f.must(f.s.store.write(f.Context(), items))
+}
+
 // The mount point disappears with its disk, unlike the files of a deleted directory.
 func TestPublishKeepsFilesOfUnpluggedDisk(t *testing.T) {
 	const root = "/dev/a / ext4 rw 0 0\n"
-	for _, listsMounts := range []bool{true, false} {
+	for _, listsMounts := range []bool{runtime.GOOS != "windows", false} {
 		f := newFileFixture(t)
 		disk, away := filepath.Join(f.dir, "disk"), filepath.Join(t.TempDir(), "disk")
 		f.must(os.MkdirAll(filepath.Join(disk, "sub"), 0o700))
@@ -74,8 +84,9 @@ func TestPublishKeepsFilesOfUnpluggedDisk(t *testing.T) {
 		publish := func(table string) {
 			if !listsMounts {
 				table = ""
+				defer f.forgetMounts()
 			}
-			_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{f.dir}}, table)
+			_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{f.dir}}, newMountTable(table))
 			f.must(err)
 		}
 		point, err := filepath.EvalSymlinks(disk)
@@ -104,19 +115,90 @@ func TestPublishKeepsFilesBelowMarkedMountPoint(t *testing.T) {
 	f.must(err)
 	disk, away := filepath.Join(dir, "disk"), filepath.Join(t.TempDir(), "disk")
 	publish := func() {
-		_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{dir}}, root)
+		_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{dir}}, newMountTable(root))
 		f.must(err)
 	}
 	f.must(os.Mkdir(disk, 0o700))
 	f.write("disk/b", "b", longAgo)
 	publish()
-	f.must(f.s.noteMountsOf(t.Context(), root+"/dev/b "+strings.ReplaceAll(disk, " ", `\040`)+" vfat rw 0 0\n", f.s.Items()))
+	f.must(f.s.noteMountsOf(t.Context(), root+"/dev/b "+strings.ReplaceAll(disk, " ", `\040`)+" vfat rw 0 0\n"))
 	f.must(errors.Join(os.Rename(disk, away), os.Mkdir(disk, 0o700)))
 	f.write("disk/not-mounted", "marker", longAgo)
 	publish()
 	f.must(errors.Join(os.RemoveAll(disk), os.Rename(away, disk)))
 	f.s.sweep(t.Context())
 	f.want("b")
+}
+
+// A disk's files are copied to the main disk, under the same path. Only "left" stays behind.
+func TestPublishForgetsDeletedFilesBelowFormerMountPoint(t *testing.T) {
+	ostest.SkipOnWindows(t, "a table of mounts")
+	const root = "/dev/a / ext4 rw 0 0\n"
+	f := newFileFixture(t)
+	point, err := filepath.EvalSymlinks(f.dir)
+	f.must(err)
+	mounted := root + "/dev/b " + strings.ReplaceAll(point, " ", `\040`) + " vfat rw 0 0\n"
+	for _, step := range []struct{ table, write, remove, want string }{
+		{mounted, "kept left moved", "", "kept left moved"},
+		{root, "new", "left", "kept left moved new"},
+		{root, "", "moved new", "kept left"},
+		{mounted, "left moved", "", "kept left moved"},
+		{root, "", "left moved", "kept left moved"},
+	} {
+		for _, name := range strings.Fields(step.write) {
+			f.write(name, name, longAgo)
+		}
+		for _, name := range strings.Fields(step.remove) {
+			f.must(os.Remove(filepath.Join(f.dir, name)))
+		}
+		_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{f.dir}}, newMountTable(step.table))
+		f.must(err)
+		f.restart()
+		var names []string
+		for _, item := range f.s.Items() {
+			names = append(names, filepath.Base(item.Name))
+		}
+		if got := strings.Join(names, " "); got != step.want {
+			t.Fatalf("%+v: %s", step, got)
+		}
+	}
+}
+
+func TestPublishForgetsDeletedDirectoryWithoutMountTable(t *testing.T) {
+	f := newFileFixture(t)
+	f.must(os.Mkdir(filepath.Join(f.dir, "old"), 0o700))
+	f.write("a", "a", longAgo)
+	f.write("old/b", "b", longAgo)
+	for _, want := range []int{2, 1} {
+		_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{f.dir}}, newMountTable(""))
+		f.must(errors.Join(err, os.RemoveAll(filepath.Join(f.dir, "old"))))
+		if got := f.s.Items(); len(got) != want {
+			t.Errorf("%v, want %d files", got, want)
+		}
+	}
+	if runtime.GOOS == "linux" && !newMountTable("").isMountPoint("/proc") {
+		t.Error("a mount point is not recognized by its device")
+	}
+}
+
+func TestSelectListsPathsWithTheirCopies(t *testing.T) {
+	f := newFileFixture(t)
+	for name, data := range map[string]string{"a": "twin", "ab": "other", "b": "twin", "c": "c"} {
+		f.write(name, data, longAgo)
+	}
+	f.publish()
+	for want, q := range map[string]control.FileSelection{
+		"":    {},
+		"abc": {Paths: [][]byte{[]byte(filepath.Join(f.dir, "a"))}, GUIDs: []tapestry.GUID{guidOf("c"), guidOf("twin")}},
+	} {
+		got := ""
+		for _, o := range f.s.Select(q) {
+			got += filepath.Base(o.Path)
+		}
+		if got != want {
+			t.Errorf("selected %q, want %q", got, want)
+		}
+	}
 }
 
 func TestSweep(t *testing.T) {

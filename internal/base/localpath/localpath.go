@@ -51,6 +51,14 @@ func Canonical(path string) (string, error) {
 // Equal reports whether two clean paths are the same.
 func Equal(a, b string) bool { return a == b || (isWindows && strings.EqualFold(a, b)) }
 
+// Key returns a map key for a path, which is the same for all that are Equal once they are clean.
+func Key(path string) string {
+	if isWindows {
+		path = strings.ToLower(path)
+	}
+	return filepath.Clean(path)
+}
+
 // Within reports whether path is dir or is below it. Both must be clean.
 func Within(path, dir string) bool {
 	dir = strings.TrimSuffix(dir, separator)
