@@ -106,7 +106,14 @@ func (c *Client) Explain(ctx context.Context, q ExplainRequest) (ExplainReply, e
 
 // Status asks for the state of the daemon.
 func (c *Client) Status(ctx context.Context, q StatusRequest) (StatusReply, error) {
-	return call[StatusReply](ctx, c, "status", q)
+	reply, err := call[StatusReply](ctx, c, "status", q)
+	// A daemon refuses a selection that is too large, or unknown to it, and may hang up before it has
+	// read that.
+	if err != nil && q.Only != nil && (CodeOf(err) == BadRequest || CodeOf(err) == NoDaemon) {
+		q.Only = nil
+		return c.Status(ctx, q)
+	}
+	return reply, err
 }
 
 // Examine asks for the readings that tapestry doctor checks.

@@ -37,7 +37,7 @@ func Serve(api API) http.Handler {
 	mux.Handle("POST /v1/multicast", verb(maxRequest, api.Multicast))
 	mux.Handle("POST /v1/nodes", verb(maxRequest, api.Nodes))
 	mux.Handle("POST /v1/explain", verb(maxRequest, api.Explain))
-	mux.Handle("POST /v1/status", verb(maxRequest, api.Status))
+	mux.Handle("POST /v1/status", verb(maxMany, api.Status))
 	mux.Handle("POST /v1/examine", verb(maxRequest, api.Examine))
 	mux.Handle("POST /v1/reload", verb(maxRequest, api.Reload))
 	if api, ok := api.(Stopper); ok {

@@ -271,7 +271,11 @@ func (a *api) Status(ctx context.Context, q control.StatusRequest) (control.Stat
 		reply.Logged = append(reply.Logged, a.d.recentLog()...)
 	}
 	reply.Ports = a.d.ports()
-	reply.Objects = a.Objects(q.Files)
+	if q.Only == nil || q.Files {
+		reply.Objects = a.Objects(q.Files)
+	} else {
+		reply.Objects = a.Select(*q.Only)
+	}
 	reply.WithdrawnFolders = a.WithdrawnFolders()
 	reply.Host = a.d.hostName()
 	reply.Process = control.CurrentProcess()

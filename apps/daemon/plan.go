@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/apps/config"
 	"github.com/tapestry-dolr/tapestry/apps/control"
 	"github.com/tapestry-dolr/tapestry/apps/tunnel"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 	"github.com/tapestry-dolr/tapestry/internal/feature/nodes"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/state"
@@ -77,7 +77,7 @@ func Check(ctx context.Context, cfg config.Config, socket string) ([]tapestry.Co
 	running := predecessor{socket: socket}
 	var status control.StatusReply
 	if socket != "" { // Without a response, any busy port may be the daemon's.
-		status, _ = control.NewClient(socket, tapestry.DefaultTimeout).Status(ctx, control.StatusRequest{})
+		status, _ = control.NewClient(socket, tapestry.DefaultTimeout).Status(ctx, control.BriefStatus)
 		running.ports = status.Ports
 		running.hadPeer = func() bool { return status.Node.Links+status.Node.Clients > 0 || status.Node.Isolated }
 	}
@@ -164,7 +164,7 @@ func (p *plan) checkServices() (err error) {
 	p.services.RetryPorts = true
 	for _, s := range p.services.Expose {
 		if s.CheckCA != "" && !isStream(s.CheckCA) {
-			pem, _ := os.ReadFile(s.CheckCA) // Check reports an error.
+			pem, _ := input.ReadBytes(s.CheckCA, input.MaxFile) // Check reports an error.
 			p.checkCAs = append(p.checkCAs, string(pem))
 		}
 	}

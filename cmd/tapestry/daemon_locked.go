@@ -39,7 +39,7 @@ func lockHolder(ctx context.Context, cfg config.Config) (unknown control.Process
 	if err != nil {
 		return unknown
 	}
-	status, err := control.NewClient(runningSocket(cfg), tapestry.DefaultTimeout).Status(ctx, control.StatusRequest{})
+	status, err := control.NewClient(runningSocket(cfg), tapestry.DefaultTimeout).Status(ctx, control.BriefStatus)
 	if err != nil || status.Node.ID != tapestry.NodeIDFromPeer(owner) { // The socket may be another daemon's.
 		return unknown
 	}

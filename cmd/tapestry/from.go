@@ -86,7 +86,7 @@ func (s *bulkOptions) run(c *cli, cmd *cobra.Command) error {
 // was to withdraw, and did not publish.
 func stillPublished(ctx context.Context, client *control.Client, app tapestry.AppID, name string) error {
 	other, servers := findOtherSpelling(ctx, client, app, name)
-	status, err := client.Status(ctx, control.StatusRequest{})
+	status, err := client.Status(ctx, control.BriefStatus)
 	if err != nil || !slices.ContainsFunc(servers, func(r control.Replica) bool { return r.ID == status.Node.ID }) {
 		return nil
 	}

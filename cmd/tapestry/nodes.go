@@ -126,7 +126,7 @@ func (q *nodesOptions) run(cmd *cobra.Command, c *cli, show func([]tapestry.Node
 		if err != nil {
 			return err
 		}
-		status, _ := client.Status(cmd.Context(), control.StatusRequest{}) // The list stands without it.
+		status, _ := client.Status(cmd.Context(), control.BriefStatus) // The list stands without it.
 		if why := q.whyIncomplete(list, status); why != "" {
 			fmt.Fprintln(c.Err, "warning: the list is incomplete:", termui.Escape(why))
 		}

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -104,11 +102,19 @@ type selection struct {
 	unrecognized int                      // number of arguments that are neither GUIDs nor files
 	missing      []control.Object         // files that are not published, although their content may be
 
-	published map[string][]control.Object        // by path; nil until loadPublished is called
+	published map[string]bool                    // the paths of the files that the daemon has listed
+	below     map[string][]control.Object        // those at and below each argument, by localpath.Key
 	copies    map[tapestry.GUID][]control.Object // the same files, by object
-	folders   []control.Object                   // the manifests among them
+	folders   map[string][]control.Object        // the manifests among them, by localpath.Key of the folder
+	hashed    []hashedFile                       // unpublished files, whose copies are still to be selected
 	stalled   []string                           // paths whose disks do not respond
 	withdrawn []string                           // see control.StatusReply.WithdrawnFolders
+}
+
+// A hashedFile is a file that was found at or below path, and is shown as name.
+type hashedFile struct {
+	guid       tapestry.GUID
+	path, name string
 }
 
 // requests splits the selection into chunks for the daemon. A file is omitted if its whole object
@@ -165,23 +171,37 @@ func (n *selection) withdraw(ctx context.Context, client *control.Client, bar *t
 // add selects GUIDs, files and directories (recursively). A file that is published under the given
 // path is not read, so it need not exist any more.
 func (n *selection) add(ctx context.Context, client *control.Client, args []string) error {
+	var names []string
+	var paths [][]byte
 	for _, a := range args {
-		if g, err := tapestry.ParseID(a); err == nil {
+		if g, ok := guidArgument(a); ok {
 			n.addGUID(g, a)
 			continue
 		}
-		if g, err := content.ParseGUID(a); err == nil {
-			if _, statErr := os.Lstat(a); statErr != nil { // an existing file takes precedence over a hash or CID
-				n.addGUID(g, a)
-				continue
-			}
+		path, err := control.ParsePath(a)
+		if err != nil {
+			return config.Usage(err)
 		}
-		if err := n.loadPublished(ctx, client); err != nil {
+		names = append(names, a)
+		paths = append(paths, []byte(path))
+	}
+	if err := n.load(ctx, client, control.FileSelection{Paths: paths}); err != nil {
+		return err
+	}
+	for i, path := range paths {
+		if err := n.addPath(names[i], string(path)); err != nil {
 			return err
 		}
-		if err := n.addPath(a); err != nil {
-			return err
-		}
+	}
+	var contents []tapestry.GUID
+	for _, f := range n.hashed {
+		contents = append(contents, f.guid)
+	}
+	if err := n.load(ctx, client, control.FileSelection{GUIDs: contents}); err != nil {
+		return err
+	}
+	for _, f := range n.hashed {
+		n.addCopies(f.guid, f.path, f.name)
 	}
 	if len(args) == n.unrecognized {
 		return config.Usage(errors.New(n.failed[0].Reason))
@@ -189,22 +209,35 @@ func (n *selection) add(ctx context.Context, client *control.Client, args []stri
 	return nil
 }
 
-func (n *selection) addGUID(g tapestry.GUID, addGUID string) {
+// guidArgument parses an argument that is no path. An existing file takes precedence over a hash or
+// CID, but not over a GUID.
+func guidArgument(arg string) (g tapestry.GUID, ok bool) {
+	if g, err := tapestry.ParseID(arg); err == nil {
+		return g, true
+	}
+	g, err := content.ParseGUID(arg)
+	if err != nil {
+		return g, false
+	}
+	_, err = os.Lstat(arg)
+	return g, err != nil
+}
+
+func (n *selection) addGUID(g tapestry.GUID, name string) {
 	if _, twice := n.names[g]; !twice {
-		n.guids, n.names[g] = append(n.guids, g), addGUID
+		n.guids, n.names[g] = append(n.guids, g), name
 	}
 }
 
-// loadPublished fetches the list of published files from the daemon, once.
-func (n *selection) loadPublished(ctx context.Context, client *control.Client) error {
-	if n.published != nil {
+// load fetches published files from the daemon, in place of those fetched before.
+func (n *selection) load(ctx context.Context, client *control.Client, q control.FileSelection) error {
+	if len(q.Paths)+len(q.GUIDs) == 0 {
 		return nil
 	}
-	a, err := client.Status(ctx, control.StatusRequest{})
+	a, err := client.Status(ctx, control.StatusRequest{Only: &q})
 	if err != nil {
 		return err
 	}
-	n.published = map[string][]control.Object{} // a path has several GUIDs if it was changed and published again
 	n.withdrawn = a.WithdrawnFolders
 	for _, c := range a.Conditions {
 		if c.Kind == "disk_stalled" {
@@ -212,11 +245,20 @@ func (n *selection) loadPublished(ctx context.Context, client *control.Client) e
 		}
 	}
 	n.copies = map[tapestry.GUID][]control.Object{}
+	n.published, n.below, n.folders = map[string]bool{}, map[string][]control.Object{}, map[string][]control.Object{}
+	for _, path := range q.Paths {
+		n.below[localpath.Key(string(path))] = nil
+	}
 	for _, o := range a.Objects {
 		n.copies[o.GUID] = append(n.copies[o.GUID], o)
-		n.published[o.Path] = append(n.published[o.Path], o)
+		n.published[o.Path] = true
 		if o.Folder != "" {
-			n.folders = append(n.folders, o)
+			n.folders[localpath.Key(o.Folder)] = append(n.folders[localpath.Key(o.Folder)], o)
+		}
+		for child, key := "", localpath.Key(o.Path); key != child; child, key = key, filepath.Dir(key) {
+			if others, isArgument := n.below[key]; isArgument && (child == "" || o.Folder == "") {
+				n.below[key] = append(others, o)
+			}
 		}
 	}
 	return nil
@@ -231,40 +273,19 @@ func (n *selection) addFile(o control.Object, name string) {
 	}
 }
 
-// addFolder selects the share of dir, if there is one. The daemon withdraws its files with it.
-func (n *selection) addFolder(dir, name string) (found bool) {
-	for _, o := range n.folders {
-		if localpath.Equal(filepath.Clean(o.Folder), dir) {
-			n.addFile(o, name)
-			found = true
-		}
-	}
-	return found
-}
-
 // addPublished selects the files at or below path, and reports whether there are any. If path is a
 // folder that is already withdrawn, other folders keep their files.
 func (n *selection) addPublished(path string, shown func(string) string) (found bool) {
-	before := len(n.guids)
 	repeated := n.isWithdrawn(path)
-	for at, all := range n.published { // unordered: sorted below, and in requests
-		isOther := !localpath.Equal(at, path)
-		for _, o := range all {
-			switch {
-			case isOther && (o.Folder != "" || !localpath.Within(at, path)):
-				continue
-			case isOther && repeated && o.Shares > 0:
-				n.missing = append(n.missing, control.Object{GUID: o.GUID, Path: shown(at)})
-			default:
-				n.addFile(o, shown(at))
-			}
-			found = true
+	all := n.below[localpath.Key(path)]
+	for _, o := range all {
+		if repeated && o.Shares > 0 && !localpath.Equal(o.Path, path) {
+			n.missing = append(n.missing, control.Object{GUID: o.GUID, Path: shown(o.Path)})
+		} else {
+			n.addFile(o, shown(o.Path))
 		}
 	}
-	slices.SortFunc(n.guids[before:], func(a, b tapestry.GUID) int {
-		return cmp.Or(strings.Compare(n.names[a], n.names[b]), bytes.Compare(a[:], b[:]))
-	})
-	return found
+	return len(all) > 0
 }
 
 // isWithdrawn reports whether path is a folder that has been withdrawn already.
@@ -273,11 +294,7 @@ func (n *selection) isWithdrawn(path string) bool {
 }
 
 // addPath selects what was published from a file or directory, and the copies of what is there now.
-func (n *selection) addPath(arg string) error {
-	path, err := control.ParsePath(arg)
-	if err != nil {
-		return config.Usage(err)
-	}
+func (n *selection) addPath(arg, path string) error {
 	if strings.HasPrefix(arg, "file://") {
 		arg = path
 	}
@@ -287,14 +304,17 @@ func (n *selection) addPath(arg string) error {
 		}
 		return arg
 	}
-	if n.addFolder(path, arg) {
+	if manifests := n.folders[localpath.Key(path)]; manifests != nil { // The daemon withdraws the files with them.
+		for _, o := range manifests {
+			n.addFile(o, arg)
+		}
 		return nil
 	}
 	found := n.addPublished(path, shown)
 	if found && slices.ContainsFunc(n.stalled, func(dir string) bool { return localpath.Within(path, dir) }) {
 		return nil // Reading it would block.
 	}
-	_, err = os.Stat(path)
+	_, err := os.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && found:
 		return nil
@@ -309,8 +329,7 @@ func (n *selection) addPath(arg string) error {
 	return n.walk(path, shown)
 }
 
-// walk hashes the files under path that are not published under their own path, and selects their
-// copies.
+// walk hashes the files under path that are not published under their own path.
 func (n *selection) walk(path string, shown func(string) string) error {
 	root := path
 	if info, err := os.Stat(path); err == nil && info.IsDir() { // Follow a link to a directory, as publish does.
@@ -320,7 +339,7 @@ func (n *selection) walk(path string, shown func(string) string) error {
 	return filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
 		isSpecial := err == nil && !entry.Type().IsRegular() && name != path
 		isDirectory := err == nil && entry.IsDir()
-		if _, known := n.published[name]; known || isDirectory || isSpecial {
+		if n.published[name] || isDirectory || isSpecial {
 			return nil
 		}
 		var item content.Item
@@ -333,7 +352,7 @@ func (n *selection) walk(path string, shown func(string) string) error {
 		}
 		if !seen[item.GUID] {
 			seen[item.GUID] = true
-			n.addCopies(item.GUID, path, shown(name))
+			n.hashed = append(n.hashed, hashedFile{item.GUID, path, shown(name)})
 		}
 		return nil
 	})
