@@ -19,8 +19,8 @@ func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestStatusOfDaemonWithoutSelections(t *testing.T) {
 	type oldRequest struct{ Wait, Files bool }
 	c := NewClient("", 0)
-	c.http.Transport = handlerTransport{verb(maxRequest, func(context.Context, oldRequest) (StatusReply, error) {
-		return StatusReply{Objects: []Object{{Path: "a"}}}, nil
+	c.http.Transport = handlerTransport{verb(maxRequest, func(context.Context, oldRequest) (map[string][]Object, error) {
+		return map[string][]Object{"objects": {{Path: "a"}}}, nil
 	})}
 	if reply, err := c.Status(t.Context(), BriefStatus); err != nil || len(reply.Objects) != 1 {
 		t.Errorf("%+v, %v", reply, err)
