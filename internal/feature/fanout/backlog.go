@@ -1,7 +1,6 @@
 package fanout
 
 import (
-	"context"
 	"errors"
 	"time"
 
@@ -31,32 +30,25 @@ func timeouts(h *wire.ServersHeader) (handler, backlog time.Duration) {
 	return min(milliseconds(h.TimeoutMs), MaxSendTime), lifetime(h)
 }
 
-// isBehind waits until the message is next in line, or ctx is done, or the sender should stop
-// waiting for it. It reports the last. That costs the given credit.
-func (t *turn) isBehind(ctx context.Context, cost int) (behind bool) {
-	t.Lock()
-	defer t.Unlock()
-	t.sleep(ctx, func() (time.Duration, <-chan struct{}) {
-		switch {
-		case !t.waiting.has(t.header.Seq):
-		case len(t.outstanding(t.held.plus(t.awaited.intersect(t.before)))) > 0:
-			behind = true
-		case !t.isQueued():
-		case t.credit >= cost:
-			behind, t.credit = true, t.credit-cost
-		default:
-			return time.Hour, t.changed
-		}
-		return 0, nil
-	})
-	return behind
+// isBehind reports whether the sender should stop waiting for the message, which
+// costs the given credit. If it is undecided, the caller asks again after a change.
+func (t *turn) isBehind(cost int) (behind, undecided bool) {
+	switch {
+	case !t.waiting.has(t.header.Seq):
+	case len(t.outstanding(t.held.plus(t.awaited.intersect(t.before)))) > 0:
+		behind = true
+	case !t.isQueued():
+	case t.credit >= cost:
+		behind, t.credit = true, t.credit-cost
+	default:
+		undecided = true
+	}
+	return behind, undecided
 }
 
 // describe adds to an answer whether the handler has yet to start, and which predecessors are
 // missing.
 func (t *turn) describe(a *wire.ServersAnswer) *wire.ServersAnswer {
-	t.Lock()
-	defer t.Unlock()
 	a.Waiting = a.Waiting || t.waiting.plus(t.starting).has(t.header.Seq)
 	a.Wants = t.absent().newest(maxHeld).pack()
 	return a

@@ -26,7 +26,7 @@ func TestUnseenPrefersDeliverableMessages(t *testing.T) {
 	}
 	const last, first = 10, 5 * minJump // the last one handled of the old run; the new run's first
 	var from stream
-	s.orders[from] = &order{closed: between(0, first+1), unknown: between(last+1, first)}
+	s.orders[from] = &line{order: &order{closed: between(0, first+1), unknown: between(last+1, first)}}
 	for _, c := range []struct {
 		name          string
 		offered, want spans
@@ -57,12 +57,12 @@ func newReceiver(t *testing.T) receiver {
 }
 
 // turn returns the turn of a message of the run that begins with first.
-func (r receiver) turn(first, seq uint64, held spans) (t *turn, full bool) {
+func (r receiver) turn(first, seq uint64, held spans) (t *ticket, full bool) {
 	h := &wire.ServersHeader{First: first, Seq: seq, Held: held.newest(maxHeld).pack(), TimeoutMs: 1000}
 	return r.turnOf(stream{}, &wire.ServersMessage{}, h, true)
 }
 
-func (r receiver) enter(first, seq uint64, held spans) *turn {
+func (r receiver) enter(first, seq uint64, held spans) *ticket {
 	r.t.Helper()
 	t, full := r.turn(first, seq, held)
 	if full || !t.enter() {
@@ -123,7 +123,7 @@ func TestGapEndsWhenSenderHasDroppedMessage(t *testing.T) {
 			synctest.Wait()
 			latest := r.enter(c.first, c.seq, c.held)
 			latest.Lock()
-			latest.waiting = latest.waiting.plus(latest.held.minus(only(4))) // Only 4 is missing.
+			latest.waiting = latest.waiting.plus(latest.turn.held.minus(only(4))) // Only 4 is missing.
 			latest.Unlock()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
@@ -143,7 +143,7 @@ func TestMissedCountsFromOldestDeliveredMessage(t *testing.T) {
 	t.Parallel()
 	r := newReceiver(t)
 	r.enter(1, 9, between(5, 9))
-	repaired := func(seq uint64) *turn {
+	repaired := func(seq uint64) *ticket {
 		turn, _ := r.turnOf(stream{}, &wire.ServersMessage{Repair: true}, &wire.ServersHeader{First: 1, Seq: seq}, true)
 		return turn
 	}

@@ -22,7 +22,7 @@ func (s *Service) handle(ctx context.Context, in overlay.Inbound) ([]byte, error
 	}
 	from := stream{in.From, objectOf(m.Guid, m.App)}
 	if !s.node.Serves(pointers.Key(from.object)) {
-		s.withOrder(from, func(o *order) { o.since = math.MaxUint64 }) // The subscription has ended.
+		s.withOrder(from, func(o *line) { o.since = math.MaxUint64 }) // The subscription has ended.
 		return wire.Pack(new(wire.ServersAnswer)), nil
 	}
 	if len(m.Recent) > 0 {
@@ -94,7 +94,7 @@ func (s *Service) receive(ctx context.Context, in overlay.Inbound, m *wire.Serve
 // startHandler runs the handler in the background, in the message's turn, unless the message has
 // been received before. It returns the turn, if there is one, and a channel that is closed when the
 // handler has returned, or nil if it already has.
-func (s *Service) startHandler(in overlay.Inbound, m *wire.ServersMessage, h *wire.ServersHeader, direct bool) (*turn, <-chan struct{}, error) {
+func (s *Service) startHandler(in overlay.Inbound, m *wire.ServersMessage, h *wire.ServersHeader, direct bool) (*ticket, <-chan struct{}, error) {
 	from, key := stream{in.From, objectOf(m.Guid, m.App)}, s.inbox.keyFor(in.From, m.Id, m.Header != nil)
 	t, full := s.turnOf(from, m, h, direct)
 	if full && s.inbox.outcomeOf(key) == unseen {
@@ -146,7 +146,7 @@ func (s *Service) startHandler(in overlay.Inbound, m *wire.ServersMessage, h *wi
 	return t, done, nil
 }
 
-func (s *Service) runHandler(in overlay.Inbound, key messageKey, expires minute, t *turn) {
+func (s *Service) runHandler(in overlay.Inbound, key messageKey, expires minute, t *ticket) {
 	if t != nil {
 		var err error
 		in.Missed, err = t.await(s.group.Context())

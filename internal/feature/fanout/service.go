@@ -46,7 +46,7 @@ type Service struct {
 
 	mu     sync.Mutex
 	outbox map[object]*outStream
-	orders map[stream]*order
+	orders map[stream]*line
 	buffer buffer
 	run    uint32 // changes when this node gives up a message, so that its servers stand in
 }
@@ -90,7 +90,7 @@ func Open(ctx context.Context, n Node, cfg Config) (*Service, error) {
 	return &Service{
 		group: job.NewGroup(), node: sender{n, semaphore.NewWeighted(maxSends)}, cfg: cfg, inbox: in, run: rand.Uint32(), last: newCache[object, audience](maxAudiences),
 		heard: newCache[messageKey, time.Time](maxStreams), unresponsive: unresponsiveSet{newCache[idspace.ID, time.Time](maxStreams)},
-		outbox: map[object]*outStream{}, orders: map[stream]*order{}, pushes: rate.NewLimiter(pushRate, pushRate),
+		outbox: map[object]*outStream{}, orders: map[stream]*line{}, pushes: rate.NewLimiter(pushRate, pushRate),
 		buffer: buffer{added: job.NewSignal(), streams: map[stream]*keptStream{}},
 
 		queriedObjects:   semaphore.NewWeighted(maxQueriedObjects),
@@ -113,7 +113,7 @@ func (s *Service) Start() {
 		for job.Sleep(ctx, time.Minute) {
 			s.inbox.sweep(ctx)
 			s.mu.Lock()
-			maps.DeleteFunc(s.orders, func(_ stream, o *order) bool { return o.isIdle() })
+			maps.DeleteFunc(s.orders, func(_ stream, o *line) bool { return o.hasExpired() })
 			maps.DeleteFunc(s.outbox, func(_ object, st *outStream) bool { return time.Since(st.used) > streamTTL })
 			s.mu.Unlock()
 		}
