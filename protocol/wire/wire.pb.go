@@ -6680,6 +6680,7 @@ type ServersMessage struct {
 	HelpBelow     uint64   `protobuf:"varint,16,opt,name=help_below,json=helpBelow,proto3" json:"help_below,omitempty"` // the sender asks for help with the unsettled messages below this number
 	Repair        bool     `protobuf:"varint,17,opt,name=repair,proto3" json:"repair,omitempty"`                        // the call has returned
 	Subscribed    bool     `protobuf:"varint,18,opt,name=subscribed,proto3" json:"subscribed,omitempty"`                // the receiver was a known server when the call began or, with repair, during the call
+	Nested        bool     `protobuf:"varint,19,opt,name=nested,proto3" json:"nested,omitempty"`                        // the call was made by the handler of another ServersMessage
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6836,6 +6837,13 @@ func (x *ServersMessage) GetRepair() bool {
 func (x *ServersMessage) GetSubscribed() bool {
 	if x != nil {
 		return x.Subscribed
+	}
+	return false
+}
+
+func (x *ServersMessage) GetNested() bool {
+	if x != nil {
+		return x.Nested
 	}
 	return false
 }
@@ -8427,7 +8435,7 @@ const file_wire_proto_rawDesc = "" +
 	"\aclients\x18\x02 \x01(\fR\aclients\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\x12\x16\n" +
 	"\x06silent\x18\x04 \x01(\fR\x06silent\x12\x14\n" +
-	"\x05doubt\x18\x05 \x01(\rR\x05doubt\"\xc2\x03\n" +
+	"\x05doubt\x18\x05 \x01(\rR\x05doubt\"\xda\x03\n" +
 	"\x0eServersMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\fR\x04guid\x12\x10\n" +
@@ -8450,7 +8458,8 @@ const file_wire_proto_rawDesc = "" +
 	"\x06repair\x18\x11 \x01(\bR\x06repair\x12\x1e\n" +
 	"\n" +
 	"subscribed\x18\x12 \x01(\bR\n" +
-	"subscribed\"\xd0\x01\n" +
+	"subscribed\x12\x16\n" +
+	"\x06nested\x18\x13 \x01(\bR\x06nested\"\xd0\x01\n" +
 	"\rServersHeader\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x18\n" +
