@@ -52,11 +52,15 @@ const RouteToAllTimeout = fanout.MaxSendTime
 // RouteToAll returns when all servers have responded, at ctx's deadline, or after
 // [RouteToAllTimeout]. The context of a handler lasts 50 s; its [context.Cause] names that limit.
 //
-// Each server receives the message at most once, even if it restarts. If one call has returned
-// before the next for the same object begins, each server starts their handlers in that order. It
-// waits up to 10 s for a missing message, and then reports it in [Message.Missed]. It waits for an
-// earlier handler as long as the timeout of that handler's call. The replies are discarded, and
-// canceling ctx does not cancel the handlers. A crash in a handler causes no second delivery.
+// Each server receives the message at most once, even if it restarts, and runs one handler at a
+// time for each sender and object. If one call has returned before the next begins, the handlers
+// run in that order. A server waits up to 10 s for a missing message, and drops the oldest ones of
+// a backlog beyond 64 MiB; [Message.Missed] reports both. The replies are discarded, and canceling
+// ctx does not cancel the handlers. A crash in a handler causes no second delivery.
+//
+// A handler may call RouteToAll, also for its own object, and should pass on its context. A call
+// does not wait behind an earlier handler that may be waiting for it, nor behind any for more than
+// 5 s. It then counts that server as failed, and the message stays queued there.
 //
 // The report counts every known server that has not confirmed the message as failed. Such a server
 // still receives it, from this node or from another server, if it recovers within the limits of

@@ -239,8 +239,8 @@ type Message struct {
 	// intercepted, and in Deliver, it has been.
 	EnRoute bool
 	// Missed is the number of earlier messages of RouteToAll, from this sender to this object, that
-	// this node could not get in time, and never will. The count starts with the first message that
-	// is sent or relayed to it, and starts over after 13 minutes without one.
+	// this node has lost or dropped since the previous one, and will never get. The count starts with
+	// the first message that is sent or relayed to it. With a datastore, it survives restarts.
 	Missed uint64
 }
 

@@ -67,6 +67,7 @@ func (k *keptMessage) copy(firstSent time.Time) *wire.ServersMessage {
 	m = &wire.ServersMessage{
 		Id: m.Id, Guid: m.Guid, App: m.App, Payload: m.Payload, KeepMs: inMilliseconds(time.Until(k.expires)), ToAll: k.multicast,
 		Header: m.Header, Key: m.Key, Signature: m.Signature, Settled: m.Settled, QuietMs: m.QuietMs, Run: m.Run, HelpBelow: m.HelpBelow,
+		Nested: m.Nested,
 	}
 	if !k.multicast {
 		m.QuietMs = inMilliseconds(maxQuiet)

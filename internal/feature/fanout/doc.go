@@ -8,7 +8,7 @@
 //
 // Servers deduplicate messages by sender and message ID, also across restarts (inbox.go), so
 // retries are safe. The sender numbers and signs its messages to an object (outbox.go, header.go),
-// and a server handles them in order (order.go, backlog.go).
+// and a server handles them in order, one at a time (order.go, queue.go, line.go).
 //
 // Sender and servers keep a message until it is settled (buffer.go). The functions in plan.go
 // decide who repairs it: the sender (repair.go, search.go), or else the servers (gossip.go).

@@ -55,15 +55,13 @@ type rumor struct {
 	announce time.Time // of the next digest to all nodes; zero if none is planned
 }
 
-// keepCopy keeps a message of another sender.
+// keepCopy keeps a message of another sender. The caller holds s.mu.
 func (s *Service) keepCopy(from stream, m *wire.ServersMessage, h *wire.ServersHeader) {
 	began := time.Now().Add(-milliseconds(m.AgeMs))
 	k := &keptMessage{
 		message: &wire.ServersMessage{Id: m.Id, Guid: m.Guid, App: m.App, Payload: m.Payload, Header: m.Header, Key: m.Key, Signature: m.Signature},
 		header:  h, began: began, expires: began.Add(min(milliseconds(h.KeepMs), s.cfg.RepairTime)), multicast: m.ToAll,
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	ks := s.buffer.streams[from]
 	if from.sender != s.cfg.Self && time.Until(k.expires) >= minQuiet && (ks == nil || !ks.kept.plus(ks.settled).has(h.Seq)) {
 		s.keep(from, k, minQuiet)
@@ -291,7 +289,7 @@ func (s *Service) receiveRelayed(packed []byte, in overlay.Inbound) error {
 	m.Subscribed, m.Repair = false, false // The signature does not cover these fields.
 	m.KeepMs, m.ResentMs, m.AgeMs = 0, 0, max(m.AgeMs, inMilliseconds(time.Since(sentAt(h))), 1)
 	in.From, in.Authenticated, in.Span = sender, true, nil
-	_, _, err = s.startHandler(in, m, h, false)
+	_, _, err = s.admit(in, m, h, false)
 	if errors.Is(err, ErrMaybeDuplicate) || errors.Is(err, errBacklog) {
 		return nil // The following ones may be newer.
 	}

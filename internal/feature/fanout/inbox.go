@@ -1,12 +1,12 @@
 package fanout
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -15,7 +15,6 @@ import (
 	"github.com/ipfs/go-datastore/namespace"
 	"github.com/ipfs/go-datastore/query"
 
-	"github.com/tapestry-dolr/tapestry/internal/base/job"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
@@ -31,7 +30,7 @@ type inbox struct {
 	outcomes map[messageKey]outcome
 	running  map[messageKey]chan struct{} // closed when the handler has returned
 	expiring map[minute][]messageKey
-	notes    map[messageKey]*note
+	notes    map[messageKey]note
 	since    time.Time // outcomes has all unexpired messages that were received after this time
 }
 
@@ -64,6 +63,9 @@ func (in *inbox) covers(t time.Time) bool {
 // A minute is a Unix time in minutes.
 type minute int64
 
+// never is the expiry of notes. Only maxNotes limits them.
+const never minute = math.MaxInt64
+
 func minuteOf(t time.Time) minute { return minute(t.Unix() / 60) }
 
 // An outcome is the state of a message in an inbox.
@@ -82,6 +84,8 @@ const (
 	dedupMargin = 2 * time.Minute
 	// maxRemembered is the number of messages in an inbox, at about 40 bytes each.
 	maxRemembered = 1 << 20
+	// maxNotes is the number of notes on streams of either direction.
+	maxNotes = 2 * maxStreams
 	// transitMargin allows for the time in transit, which the age in a message does not include.
 	transitMargin = time.Second
 	keyFormat     = "/%d-%x" // the minute of expiry, and the messageKey
@@ -99,7 +103,7 @@ func storeKey(expires minute, key messageKey) datastore.Key {
 func openInbox(ctx context.Context, store datastore.Batching, prefix string) (*inbox, error) {
 	in := &inbox{
 		outcomes: make(map[messageKey]outcome), running: make(map[messageKey]chan struct{}),
-		expiring: make(map[minute][]messageKey), notes: make(map[messageKey]*note), since: time.Now(),
+		expiring: make(map[minute][]messageKey), notes: make(map[messageKey]note), since: time.Now(),
 	}
 	if store == nil {
 		return in, nil
@@ -115,9 +119,11 @@ func openInbox(ctx context.Context, store datastore.Batching, prefix string) (*i
 		if e.Key == sinceKey.String() && len(e.Value) == 8 {
 			in.since, persisted = time.Unix(int64(binary.BigEndian.Uint64(e.Value)), 0), true
 		} else if _, err := fmt.Sscanf(e.Key, keyFormat, &expires, &key); err == nil && len(e.Value) > 0 {
-			in.expiring[expires] = append(in.expiring[expires], key)
-			if n := in.notes[key]; n == nil || n.expires < expires {
-				in.notes[key] = &note{value: e.Value, expires: expires, writing: job.NewMutex()}
+			if expires != never {
+				in.expiring[expires] = append(in.expiring[expires], key)
+			}
+			if in.notes[key].expires < expires {
+				in.notes[key] = note{e.Value, expires}
 			}
 		} else if err == nil {
 			in.outcomes[key], in.expiring[expires] = failed, append(in.expiring[expires], key)
@@ -135,70 +141,48 @@ func (in *inbox) persistSince(ctx context.Context, since time.Time) {
 	in.put(ctx, sinceKey, binary.BigEndian.AppendUint64(nil, uint64(since.Unix())))
 }
 
-// put writes a datastore entry. A full disk must not stop the delivery of messages, so a failure
-// is only logged.
-func (in *inbox) put(ctx context.Context, k datastore.Key, value []byte) {
+// put writes a datastore entry, and the records of messages with the same sync. A full disk must
+// not stop the delivery of messages, so a failure is only logged.
+func (in *inbox) put(ctx context.Context, k datastore.Key, value []byte, records ...datastore.Key) {
 	if in.store == nil {
 		return
 	}
 	ctx = context.WithoutCancel(ctx)
-	if err := errors.Join(in.store.Put(ctx, k, value), in.store.Sync(ctx, k)); err != nil {
+	err := in.store.Put(ctx, k, value)
+	for _, record := range records {
+		err = errors.Join(err, in.store.Put(ctx, record, nil))
+	}
+	if err := errors.Join(err, in.store.Sync(ctx, datastore.NewKey("/"))); err != nil {
 		logger.Warnw("cannot record received messages; after a restart they may be delivered again", "error", err)
 	}
 }
 
-// A note is the state of a stream that the next run needs.
+// A note is the state of a stream that the next run needs, however much later that begins.
 type note struct {
-	value   []byte // from an earlier run
-	expires minute
-	saved   chan struct{} // closed when the next write has ended; nil if none is waiting
-	writing job.Mutex
+	value   []byte
+	expires minute // of its key in the datastore
 }
 
-// note returns a note of an earlier run, or nil.
+// note returns the latest note on a stream, or nil.
 func (in *inbox) note(key messageKey) *wire.ServersHeader {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if n := in.notes[key]; n != nil {
-		if saved, err := wire.Unpack(n.value, new(wire.ServersHeader)); err == nil {
-			return saved
-		}
-	}
-	return nil
-}
-
-// putNote persists the result of value for streamTTL, in the background. Concurrent calls share a
-// write. It returns a channel that is closed when the write has ended, or nil without a datastore.
-func (in *inbox) putNote(group *job.Group, key messageKey, value func() []byte) <-chan struct{} {
-	if in.store == nil {
+	saved, err := wire.Unpack(in.notes[key].value, new(wire.ServersHeader))
+	if err != nil {
 		return nil
 	}
-	expires := minuteOf(time.Now().Add(streamTTL))
+	return saved
+}
+
+// putNote is like put, for a note.
+func (in *inbox) putNote(ctx context.Context, key messageKey, value []byte, records ...datastore.Key) {
+	if in.store == nil {
+		return
+	}
 	in.mu.Lock()
-	defer in.mu.Unlock()
-	n := cmp.Or(in.notes[key], &note{writing: job.NewMutex()})
-	in.notes[key] = n
-	if n.expires < expires {
-		n.expires, in.expiring[expires] = expires, append(in.expiring[expires], key)
-	}
-	write := func() {
-		n.writing.Lock()
-		defer n.writing.Unlock()
-		in.mu.Lock()
-		saved, expires := n.saved, n.expires
-		n.saved = nil
-		in.mu.Unlock()
-		in.put(group.Context(), storeKey(expires, key), value())
-		close(saved)
-	}
-	if n.saved != nil {
-		return n.saved
-	}
-	started := group.Go(write)
-	if started {
-		n.saved = make(chan struct{})
-	}
-	return n.saved
+	in.notes[key] = note{value, never}
+	in.mu.Unlock()
+	in.put(ctx, storeKey(never, key), value, records...)
 }
 
 // ErrMaybeDuplicate is the reply of a server that cannot tell whether it has received a message
@@ -288,10 +272,14 @@ func (in *inbox) forget(now time.Time) (forgotten map[minute][]messageKey, early
 		delete(in.expiring, expires)
 		for _, key := range forgotten[expires] {
 			delete(in.outcomes, key)
-			if n := in.notes[key]; n != nil && n.expires <= expires && n.saved == nil {
-				delete(in.notes, key)
-			}
 		}
+	}
+	for key := range in.notes { // A stream that is in use writes its note again.
+		if len(in.notes) <= maxNotes {
+			break
+		}
+		delete(in.notes, key)
+		forgotten[never] = append(forgotten[never], key)
 	}
 	if len(in.outcomes) == 0 && len(forgotten) > 0 {
 		in.outcomes = make(map[messageKey]outcome) // A map does not shrink by itself.

@@ -3,65 +3,59 @@ package fanout
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 
+	"github.com/ipfs/go-datastore"
+
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
 
-const (
-	// headStart keeps a handler from overtaking its predecessor in the scheduler.
-	headStart = time.Millisecond
-	// maxStreams is the number of streams that are ordered at the same time.
-	maxStreams = 1 << 16
-)
+// maxStreams is the number of streams that are ordered at the same time. Idle streams are
+// forgotten only above half of it.
+const maxStreams = 1 << 16
 
-// A line drives the order of a stream.
+// A line drives the order of a stream. Service.mu guards it.
 type line struct {
-	sync.Mutex
-	*order
-	service *Service
-	stream  stream
-	turns   map[uint64]chan struct{} // of the waiting messages; closed when the turn has come
-	changed chan struct{}
+	order
+	stream
+	serving bool          // a goroutine runs Service.serve
+	calls   uint64        // Service.calls when the current message got its turn
+	changed chan struct{} // closed by the next change
 }
 
-// Unlock first wakes the goroutines that wait for a change, if there has been one.
-func (l *line) Unlock() {
-	if l.changes > 0 {
-		close(l.changed)
-		l.changes, l.changed = 0, make(chan struct{})
-	}
-	l.Mutex.Unlock()
+// A parcel is what it takes to run the handler of a message.
+type parcel struct {
+	line    *line
+	in      overlay.Inbound
+	key     messageKey
+	expires minute // of key in the inbox
 }
 
-// A ticket is a turn in a line.
-type ticket struct {
-	*line
-	turn *turn
+func (p *parcel) size() int { return len(p.in.Payload) + messageOverhead }
+
+func (l *line) notify() {
+	close(l.changed)
+	l.changed = make(chan struct{})
 }
 
-// turnOf is like order.place.
-func (s *Service) turnOf(from stream, m *wire.ServersMessage, h *wire.ServersHeader, direct bool) (_ *ticket, full bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	l := s.orders[from]
-	if h == nil || (l == nil && len(s.orders) >= maxStreams) {
-		return nil, false
+// line returns the line of a stream. Beyond maxStreams, it does not keep a new one. The caller
+// holds s.mu.
+func (s *Service) line(from stream) *line {
+	if l := s.lines[from]; l != nil {
+		return l
 	}
-	if l == nil {
-		o := newOrder(s.inbox.note(keyOf(from.sender, from.id(0))), func(seq uint64) outcome { return s.outcomeOf(from, seq) }, time.Now())
-		l = &line{order: o, service: s, stream: from, turns: map[uint64]chan struct{}{}, changed: make(chan struct{})}
-		s.orders[from] = l
+	l := &line{order: newOrder(s.inbox.note(keyOf(from.sender, from.id(0))), &s.room, time.Now()), stream: from, changed: make(chan struct{})}
+	for _, r := range l.closed { // The note may be older than the records of the messages.
+		for seq := r.hi; s.outcomeOf(from, seq) != unseen; seq++ {
+			l.closed = l.closed.plus(only(seq))
+		}
 	}
-	l.Lock()
-	defer l.Unlock()
-	t, full := l.place(m, h, direct, time.Now())
-	if t == nil {
-		return nil, false
+	if len(s.lines) < maxStreams {
+		s.lines[from] = l
 	}
-	return &ticket{l, t}, full
+	return l
 }
 
 // outcomeOf returns the outcome of a message of the stream, also in an earlier run.
@@ -69,115 +63,106 @@ func (s *Service) outcomeOf(from stream, seq uint64) outcome {
 	return s.inbox.outcomeOf(keyOf(from.sender, from.id(seq)))
 }
 
-func (t *ticket) enter() bool {
-	t.Lock()
-	defer t.Unlock()
-	runAge := time.Since(time.UnixMicro(int64(t.turn.header.First)))
-	if !t.turn.enter(t.service.inbox.covers(time.Now().Add(-runAge)), time.Now()) { // By the monotonic clock, as for a copy.
-		return false
+// enter queues a new message for its handler, unless it comes too late. The caller holds s.mu.
+func (s *Service) enter(t *turn) {
+	l := t.line
+	runAge := time.Since(time.UnixMicro(int64(t.header.GetFirst())))
+	if !l.enter(t, s.inbox.covers(time.Now().Add(-runAge))) { // By the monotonic clock, as for a copy.
+		s.inbox.end(t.key, failed)
+		return
 	}
-	t.turns[t.turn.header.Seq] = make(chan struct{})
-	return true
+	s.lines[l.stream], s.queued[t.key] = l, t
+	for dropped := l.overflow(time.Now()); dropped != nil; dropped = l.overflow(time.Now()) {
+		delete(s.queued, dropped.key)
+		s.inbox.end(dropped.key, failed)
+	}
+	if !l.serving {
+		l.serving = s.group.Go(func() { s.serve(s.group.Context(), l) })
+	}
 }
 
-func (t *ticket) isStale(m *wire.ServersMessage) bool {
-	t.Lock()
-	defer t.Unlock()
-	return t.turn.isStale(m)
-}
-
-func (t *ticket) refuse() {
-	t.Lock()
-	defer t.Unlock()
-	t.turn.refuse()
-}
-
-func (t *ticket) describe(a *wire.ServersAnswer) *wire.ServersAnswer {
-	t.Lock()
-	defer t.Unlock()
-	return t.turn.describe(a)
-}
-
-func (t *ticket) pass(ended bool) {
-	t.Lock()
-	defer t.Unlock()
-	t.turn.pass(ended)
-}
-
-// isBehind waits until turn.isBehind has decided, or ctx is done.
-func (t *ticket) isBehind(ctx context.Context, cost int) (behind bool) {
-	t.Lock()
-	defer t.Unlock()
-	t.sleep(ctx, func() (time.Duration, <-chan struct{}) {
-		var undecided bool
-		behind, undecided = t.turn.isBehind(cost)
-		if undecided {
-			return time.Hour, t.changed
+// serve runs the handlers of a line until its queue is empty, or ctx is done. The next run of this
+// node can still get the remaining messages.
+func (s *Service) serve(ctx context.Context, l *line) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for len(l.queue.turns) > 0 && ctx.Err() == nil {
+		t, missed, wait := l.next(time.Now())
+		if t == nil {
+			s.sleep(ctx, wait, l.changed, nil)
+			continue
 		}
-		return 0, nil
-	})
-	return behind
+		t.in.Missed, l.calls = missed, s.calls
+		l.notify()
+		note := wire.Pack(l.note())
+		s.unlocked(func() { s.runHandler(ctx, t, note) })
+		l.queue.current = nil
+	}
+	l.serving = false
+	if l.first == 0 { // No message was ordered.
+		delete(s.lines, l.stream)
+	}
 }
 
-// await waits for the predecessors, and returns how many have been skipped. The caller must call
-// start if the error is nil.
-func (t *ticket) await(ctx context.Context) (missed uint64, _ error) {
-	t.Lock()
-	t.sleep(ctx, func() (time.Duration, <-chan struct{}) {
-		wait, ahead := t.turn.untilTurn(time.Now())
-		if len(ahead) > 0 {
-			return wait, t.turns[ahead[len(ahead)-1].hi-1]
+// nestedKey marks the context of a handler.
+type nestedKey struct{}
+
+// runHandler persists that a message has had its turn, and then runs its handler.
+func (s *Service) runHandler(ctx context.Context, t *turn, note []byte) {
+	var records []datastore.Key
+	if t.expires >= minuteOf(time.Now()) { // No sweep would delete an expired one.
+		records = append(records, storeKey(t.expires, keyOf(t.in.From, t.in.ID)))
+	}
+	s.inbox.putNote(ctx, keyOf(t.line.sender, t.line.id(0)), note, records...)
+	s.mu.Lock()
+	delete(s.queued, t.key)
+	s.mu.Unlock()
+	ctx, cancel := context.WithTimeoutCause(context.WithValue(ctx, nestedKey{}, true), handlerTimeout, errHandlerTimeout)
+	defer cancel()
+	if err := s.node.DeliverNested(ctx, t.in); err != nil {
+		s.inbox.end(t.key, failed)
+	} else {
+		s.inbox.end(t.key, handled)
+	}
+}
+
+// isBehind waits until a message has left the queue, or ctx is done, or the sender should stop
+// waiting for it. It reports the last. That may cost the given credit.
+func (s *Service) isBehind(ctx context.Context, key messageKey, done <-chan struct{}, nested bool, cost int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for t := s.queued[key]; t != nil && ctx.Err() == nil; t = s.queued[key] {
+		l := t.line
+		wait := l.untilBehind(t, cost, stallTimeoutOf(nested, s.calls != l.calls), time.Now())
+		if wait <= 0 {
+			return true
 		}
-		return wait, t.changed
-	})
-	if ctx.Err() != nil {
-		t.Unlock()
-		return 0, ctx.Err()
+		var changed chan struct{} // Otherwise each turn would wake all concurrent calls.
+		if l.isQueued(t) {
+			changed = l.changed
+		}
+		s.sleep(ctx, wait, changed, done)
 	}
-	missed, unsaved := t.turn.take(time.Now())
-	close(t.turns[t.turn.header.Seq])
-	delete(t.turns, t.turn.header.Seq)
-	t.Unlock()
-	if unsaved {
-		t.save()
-	}
-	return missed, nil
+	return false
 }
 
-// save persists the note of the order.
-func (l *line) save() {
-	saved := l.service.inbox.putNote(l.service.group, keyOf(l.stream.sender, l.stream.id(0)), func() []byte {
-		l.Lock()
-		defer l.Unlock()
-		return wire.Pack(l.note())
-	})
-	if saved != nil {
-		<-saved
-	}
-}
-
-// start waits until the predecessors' handlers have started. Its timer calls pass for this one.
-func (t *ticket) start(ctx context.Context) *time.Timer {
-	t.Lock()
-	defer t.Unlock()
-	t.sleep(ctx, func() (time.Duration, <-chan struct{}) {
-		return time.Hour * time.Duration(len(t.starting.intersect(t.turn.before))), t.changed
-	})
-	return time.AfterFunc(headStart, func() { t.pass(false) })
-}
-
-// sleep releases the lock for the time that delay returns, or until its channel is closed, and
-// repeats that until the time is not positive, or ctx is done.
-func (t *ticket) sleep(ctx context.Context, delay func() (time.Duration, <-chan struct{})) {
-	for wait, changed := delay(); wait > 0 && ctx.Err() == nil; wait, changed = delay() {
-		t.Unlock()
+// sleep releases s.mu for the given time, or until one of the channels is closed, or ctx is done.
+func (s *Service) sleep(ctx context.Context, wait time.Duration, changed, done <-chan struct{}) {
+	s.unlocked(func() {
 		select {
 		case <-changed:
+		case <-done:
 		case <-time.After(wait):
 		case <-ctx.Done():
 		}
-		t.Lock()
-	}
+	})
+}
+
+// unlocked calls f without s.mu, which the caller holds.
+func (s *Service) unlocked(f func()) {
+	s.mu.Unlock()
+	defer s.mu.Lock()
+	f()
 }
 
 // unseen returns the oldest of the offered messages that this node has yet to get. Those that it
@@ -187,10 +172,12 @@ func (s *Service) unseen(from stream, offered spans) spans {
 		return nil
 	}
 	var skipped spans
-	s.withOrder(from, func(o *line) {
-		skipped = slices.DeleteFunc(offered.intersect(o.unknown), span.isJump) // A digest may cover unused numbers.
-		offered = offered.minus(o.closed).minus(o.waiting)
-	})
+	s.mu.Lock()
+	if l := s.lines[from]; l != nil {
+		skipped = slices.DeleteFunc(offered.intersect(l.unknown), span.isJump) // A digest may cover unused numbers.
+		offered = offered.minus(l.closed).minus(l.waiting)
+	}
+	s.mu.Unlock()
 	if wanted := s.oldestUnseen(from, offered); len(wanted) > 0 {
 		return wanted
 	}
@@ -208,21 +195,4 @@ func (s *Service) oldestUnseen(from stream, offered spans) (wanted spans) {
 		}
 	}
 	return wanted
-}
-
-// withOrder calls f with the locked order of a stream, if there is one.
-func (s *Service) withOrder(from stream, f func(*line)) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if o := s.orders[from]; o != nil {
-		o.Lock()
-		defer o.Unlock()
-		f(o)
-	}
-}
-
-func (l *line) hasExpired() bool {
-	l.Lock()
-	defer l.Unlock()
-	return l.isIdle(time.Now())
 }

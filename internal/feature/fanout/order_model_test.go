@@ -20,7 +20,7 @@ type modelSender struct {
 func (s *modelSender) begin() *wire.ServersHeader {
 	seq := uint64(len(s.headers) + 1)
 	h := &wire.ServersHeader{
-		Seq: seq, First: 1, Running: s.running.covered(maxRuns).pack(), Held: s.held.newest(maxHeld).pack(), TimeoutMs: 1000, KeepMs: 60_000,
+		Seq: seq, First: 1, Running: s.running.covered(maxRuns).pack(), Held: s.held.newest(maxHeld).pack(),
 	}
 	s.headers, s.returned = append(s.headers, h), append(s.returned, slices.Collect(between(1, seq).minus(s.running).all()))
 	s.running = s.running.plus(only(seq))
@@ -36,15 +36,14 @@ func anyOf(rng *rand.Rand, set spans) spans {
 	return only(all[rng.IntN(len(all))])
 }
 
-// The network loses, delays and duplicates messages, and the server restarts. The server handles no
-// message twice or after a later one, and in the end has handled or counted each.
+// The network loses, delays and duplicates messages, and the server overflows and restarts. It
+// handles no message twice or after a later one, and in the end has handled or counted each.
 func TestOrderModel(t *testing.T) {
 	t.Parallel()
 	for _, seed := range sizetest.Search(t, 1, sizetest.Of(50, 300, 5000)) {
 		rng := rand.New(rand.NewPCG(seed, 3))
-		d, s := newDesk(), new(modelSender)
+		d, s := newDesk(oneOf(rng, 1, 4, 1000)), new(modelSender)
 		callers, loss := uint64(1+rng.IntN(4)), rng.IntN(4)
-		restarts := false // The count is not exact after a restart.
 		deliver := func(h *wire.ServersHeader) {
 			d.arrive(new(wire.ServersMessage), h)
 			d.advance(0)
@@ -71,7 +70,6 @@ func TestOrderModel(t *testing.T) {
 				d.advance([]time.Duration{time.Second, GapTimeout, time.Hour}[rng.IntN(3)])
 			default:
 				d.restart()
-				restarts = true
 			}
 		}
 		drain := func() {
@@ -84,6 +82,9 @@ func TestOrderModel(t *testing.T) {
 		s.running, s.held = nil, nil
 		deliver(s.begin())
 		drain()
+		if d.queue.bytes != 0 || len(d.waiting) > 0 {
+			t.Errorf("seed %d: %d bytes and the messages %v remain", seed, d.queue.bytes, d.waiting)
+		}
 		var missed uint64
 		for i, earlier := range d.starts {
 			missed += earlier.missed
@@ -93,7 +94,7 @@ func TestOrderModel(t *testing.T) {
 				}
 			}
 		}
-		if !restarts && len(d.starts)+int(missed) != len(s.headers) {
+		if len(d.starts)+int(missed) != len(s.headers) {
 			t.Errorf("seed %d: of %d messages, %d were handled and %d counted", seed, len(s.headers), len(d.starts), missed)
 		}
 	}

@@ -16,83 +16,69 @@ import (
 // A start is the call of a handler.
 type start struct{ seq, missed uint64 }
 
-// A desk drives an order as a server does, with a clock of its own.
+// A desk drives an order as a server does, with a clock of its own. It has no inbox.
 type desk struct {
-	*order
-	now     time.Time
-	saved   *wire.ServersHeader
-	starts  []start
-	pending []*turn
-	running []*turn
-	inbox   map[uint64]outcome
+	order
+	now    time.Time
+	room   int
+	saved  *wire.ServersHeader
+	starts []start
 }
 
-func newDesk() *desk {
-	d := &desk{now: time.Unix(1, 0), inbox: map[uint64]outcome{}}
+// newDesk returns a desk whose queue holds the given number of empty messages.
+func newDesk(capacity int) *desk {
+	d := &desk{now: time.Unix(1, 0), room: 2 * capacity * messageOverhead}
 	d.restart()
 	return d
 }
 
 func (d *desk) restart() {
-	d.order = newOrder(d.saved, func(seq uint64) outcome { return d.inbox[seq] }, d.now)
-	d.pending, d.running = nil, nil
+	d.room += d.queue.bytes
+	d.order = newOrder(d.saved, &d.room, d.now)
 }
 
-// arrive returns why the message is not accepted, if it is not.
-func (d *desk) arrive(m *wire.ServersMessage, h *wire.ServersHeader) (refusal string) {
-	t, full := d.place(m, h, true, d.now)
-	switch {
-	case full:
+// arrive returns which messages the server refuses or drops. h may be nil.
+func (d *desk) arrive(m *wire.ServersMessage, h *wire.ServersHeader) (out string) {
+	t := d.place(m, h, true, d.now)
+	if d.isFull(t) {
 		return "full"
-	case d.inbox[h.Seq] != unseen:
-		return "refused"
-	case t.isStale(m):
-		t.refuse()
 	}
-	if !t.enter(true, d.now) {
+	if d.isStale(t, m) {
+		d.refuse(t)
+	}
+	if !d.enter(t, true) {
 		return "refused"
 	}
-	d.pending = append(d.pending, t)
-	return ""
+	for t := d.overflow(d.now); t != nil; t = d.overflow(d.now) {
+		out += fmt.Sprintln("drop", t.header.GetSeq())
+	}
+	return out
 }
 
-// advance lets time pass, and then starts the handlers that are due.
+// advance lets time pass, and then starts a handler if one is due.
 func (d *desk) advance(by time.Duration) {
 	d.now = d.now.Add(by)
-	for i := 0; i < len(d.pending); i++ {
-		t := d.pending[i]
-		if wait, _ := t.untilTurn(d.now); wait > 0 {
-			continue
-		}
-		missed, unsaved := t.take(d.now)
-		if unsaved {
-			d.saved = d.note()
-		}
-		t.pass(false)
-		d.inbox[t.header.Seq] = handled
-		d.starts, d.running = append(d.starts, start{t.header.Seq, missed}), append(d.running, t)
-		d.pending = slices.Delete(d.pending, i, i+1)
-		i = -1
+	if d.queue.current != nil || len(d.queue.turns) == 0 {
+		return
+	}
+	if t, missed, _ := d.next(d.now); t != nil {
+		d.saved, d.starts = d.note(), append(d.starts, start{t.header.GetSeq(), missed})
 	}
 }
 
-// finish ends the oldest running handler.
-func (d *desk) finish() {
-	if len(d.running) > 0 {
-		d.running[0].pass(true)
-		d.running = d.running[1:]
-	}
-}
+// finish ends the running handler.
+func (d *desk) finish() { d.queue.current = nil }
 
-func (d *desk) call(seq uint64, _ *datadriven.TestData) string {
-	for _, t := range d.pending {
-		if t.header.Seq == seq {
-			if behind, _ := t.isBehind(creditPerCall); behind {
-				return "returns"
-			}
-		}
+func (d *desk) call(seq uint64, data *datadriven.TestData) string {
+	t := d.queue.current
+	if i := slices.IndexFunc(d.queue.turns, func(t *turn) bool { return t.number.has(seq) }); i >= 0 {
+		t = d.queue.turns[i]
 	}
-	return "waits"
+	wait := d.untilBehind(t, creditPerCall, stallTimeoutOf(data.HasArg("nested"), data.HasArg("published")), d.now)
+	if wait <= 0 {
+		return "returns"
+	}
+	return fmt.Sprint("waits ", wait)
 }
 
 // setOf parses an argument of the form key=(1,4-6).
@@ -115,29 +101,32 @@ func numberOf(text string) uint64 {
 
 // TestOrderStories runs the files in testdata/order. The commands are:
 //
-//	new                                 a server without any state
+//	new CAPACITY                        a server without any state
 //	arrive SEQ [first=N] [held=SET] [running=SET] [unknown=SET] [repair]
-//	call SEQ                            whether the sender's call returns before the handler has
+//	call SEQ [nested] [published]       whether the sender's call returns before the handler has
+//	unordered                           a message without a header arrives; it is shown as 0
 //	finish                              the handler returns
 //	wait DURATION
 //	restart
 func TestOrderStories(t *testing.T) {
 	t.Parallel()
 	datadriven.Walk(t, "testdata/order", func(t *testing.T, path string) {
-		d := newDesk()
+		d := newDesk(100)
 		datadriven.RunTest(t, path, func(t *testing.T, data *datadriven.TestData) string {
 			var out []string
 			var passed time.Duration
 			switch data.Cmd {
 			case "new":
-				d = newDesk()
+				d = newDesk(int(numberOf(data.CmdArgs[0].Key)))
 			case "arrive":
 				h := &wire.ServersHeader{
-					Seq: numberOf(data.CmdArgs[0].Key), First: 1, TimeoutMs: 60_000, KeepMs: 60_000,
+					Seq: numberOf(data.CmdArgs[0].Key), First: 1,
 					Held: setOf(data, "held").pack(), Running: setOf(data, "running").pack(), Unknown: setOf(data, "unknown").pack(),
 				}
 				data.MaybeScanArgs(t, "first", &h.First)
 				out = append(out, d.arrive(&wire.ServersMessage{Repair: data.HasArg("repair")}, h))
+			case "unordered":
+				out = append(out, d.arrive(new(wire.ServersMessage), nil))
 			case "call":
 				out = append(out, d.call(numberOf(data.CmdArgs[0].Key), data))
 			case "finish":

@@ -1,10 +1,8 @@
 package fanout
 
 import (
-	"context"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
@@ -26,7 +24,7 @@ func TestUnseenPrefersDeliverableMessages(t *testing.T) {
 	}
 	const last, first = 10, 5 * minJump // the last one handled of the old run; the new run's first
 	var from stream
-	s.orders[from] = &line{order: &order{closed: between(0, first+1), unknown: between(last+1, first)}}
+	s.lines[from] = &line{order: order{closed: between(0, first+1), unknown: between(last+1, first)}}
 	for _, c := range []struct {
 		name          string
 		offered, want spans
@@ -42,55 +40,38 @@ func TestUnseenPrefersDeliverableMessages(t *testing.T) {
 	}
 }
 
-// A receiver orders the messages of one stream, without handlers.
-type receiver struct {
-	*Service
-	t *testing.T
+func headerOf(first, seq uint64, held spans) *wire.ServersHeader {
+	return &wire.ServersHeader{First: first, Seq: seq, Held: held.newest(maxHeld).pack()}
 }
 
-func newReceiver(t *testing.T) receiver {
-	s, err := Open(t.Context(), serving{}, Config{})
-	if err != nil {
-		t.Fatal(err)
+// accept lets a message of the run that begins with first arrive.
+func (d *desk) accept(t *testing.T, first, seq uint64, held spans) {
+	t.Helper()
+	if out := d.arrive(new(wire.ServersMessage), headerOf(first, seq, held)); out != "" {
+		t.Fatalf("message %d: %s", seq, out)
 	}
-	return receiver{s, t}
-}
-
-// turn returns the turn of a message of the run that begins with first.
-func (r receiver) turn(first, seq uint64, held spans) (t *ticket, full bool) {
-	h := &wire.ServersHeader{First: first, Seq: seq, Held: held.newest(maxHeld).pack(), TimeoutMs: 1000}
-	return r.turnOf(stream{}, &wire.ServersMessage{}, h, true)
-}
-
-func (r receiver) enter(first, seq uint64, held spans) *ticket {
-	r.t.Helper()
-	t, full := r.turn(first, seq, held)
-	if full || !t.enter() {
-		r.t.Fatalf("message %d was refused", seq)
-	}
-	return t
 }
 
 // Only the messages after a gap count towards the limit. If a long queue made the server refuse
 // them, the gap would never close, and no call would wait for the queue to shrink.
 func TestBacklogLimitCountsOnlyMessagesAfterGap(t *testing.T) {
 	t.Parallel()
-	r := newReceiver(t)
+	d := newDesk(4 * maxWaiting)
 	const gap = 1 + maxWaiting
 	for seq := uint64(1); seq <= gap+maxWaiting; seq++ {
 		if seq != gap {
-			r.enter(1, seq, between(1, seq))
+			d.accept(t, 1, seq, between(1, seq))
 		}
 	}
 	const next = gap + maxWaiting + 1
-	if _, full := r.turn(1, next, between(1, next)); !full {
+	if d.arrive(new(wire.ServersMessage), headerOf(1, next, between(1, next))) != "full" {
 		t.Errorf("more than %d messages wait for a missing one", maxWaiting)
 	}
-	r.enter(1, gap, between(1, gap))
-	r.enter(1, next, between(1, next))
+	d.accept(t, 1, gap, between(1, gap))
+	d.accept(t, 1, next, between(1, next))
 }
 
-// Message 5 lacks its predecessor 4, and a later message arrives. The call of that one never waits.
+// Message 5 lacks its predecessor 4, and a later one arrives. Its call never waits for the gap.
 func TestGapEndsWhenSenderHasDroppedMessage(t *testing.T) {
 	t.Parallel()
 	var manyRuns spans
@@ -110,49 +91,33 @@ func TestGapEndsWhenSenderHasDroppedMessage(t *testing.T) {
 		{"the list has too many runs", 1, 100, manyRuns, GapTimeout},
 		{"the sender has restarted, so other servers may have it", minJump, minJump, nil, GapTimeout},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			r, began := newReceiver(t), time.Now()
-			oldest := r.enter(1, 5, only(4))
-			waited := make(chan time.Duration, 1)
-			go func() {
-				if _, err := oldest.await(t.Context()); err != nil {
-					t.Error(err)
-				}
-				waited <- time.Since(began)
-			}()
-			synctest.Wait()
-			latest := r.enter(c.first, c.seq, c.held)
-			latest.Lock()
-			latest.waiting = latest.waiting.plus(latest.turn.held.minus(only(4))) // Only 4 is missing.
-			latest.Unlock()
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			defer cancel()
-			latest.isBehind(ctx, creditPerCall)
-			if ctx.Err() != nil {
-				t.Errorf("%s: the call waits", c.name)
-			}
-			if got := <-waited; got != c.wait {
-				t.Errorf("%s: the message has waited %v, want %v", c.name, got, c.wait)
-			}
-		})
+		d := newDesk(2)
+		d.accept(t, 1, 5, only(4))
+		d.accept(t, c.first, c.seq, c.held)
+		latest := d.queue.turns[1]
+		d.waiting = d.waiting.plus(latest.held.minus(only(4))) // Only 4 is missing.
+		if _, _, wait := d.next(d.now); wait != c.wait {
+			t.Errorf("%s: the message waits %v, want %v", c.name, wait, c.wait)
+		}
+		if c.wait > 0 && d.untilBehind(latest, creditPerCall, stallTimeout, d.now) > 0 {
+			t.Errorf("%s: the call waits", c.name)
+		}
 	}
 }
 
 // A message was skipped as older than the subscription, but then an even older one is delivered.
 func TestMissedCountsFromOldestDeliveredMessage(t *testing.T) {
 	t.Parallel()
-	r := newReceiver(t)
-	r.enter(1, 9, between(5, 9))
-	repaired := func(seq uint64) *ticket {
-		turn, _ := r.turnOf(stream{}, &wire.ServersMessage{Repair: true}, &wire.ServersHeader{First: 1, Seq: seq}, true)
-		return turn
+	d := newDesk(4 * maxWaiting)
+	d.accept(t, 1, 9, between(5, 9))
+	repaired := func(seq uint64) *turn {
+		return d.place(&wire.ServersMessage{Repair: true}, headerOf(1, seq, nil), true, d.now)
 	}
-	repaired(4).refuse()
-	repaired(7).refuse()
-	oldest := repaired(5)
-	oldest.enter()
-	if missed, err := oldest.await(t.Context()); missed != 1 || err != nil {
-		t.Errorf("got %d, %v; want 1 missed message", missed, err)
+	d.refuse(repaired(4))
+	d.refuse(repaired(7))
+	d.enter(repaired(5), true)
+	if _, missed, _ := d.next(d.now); missed != 1 {
+		t.Errorf("%d messages were missed, want 1", missed)
 	}
 }
 

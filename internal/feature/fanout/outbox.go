@@ -24,7 +24,7 @@ const (
 	// first round of a call.
 	minQuiet = time.Second
 	maxQuiet = 5 * time.Second
-	// streamTTL is how long a stream is remembered after its last message. No copy lasts longer.
+	// streamTTL is how long a stream is remembered at least. No copy of a message lasts longer.
 	streamTTL = MaxSendTime + MaxRepairTime + dedupMargin
 )
 
@@ -32,13 +32,14 @@ const (
 // Service.mu guards it.
 type outStream struct {
 	// The numbers of a run start at its time in microseconds, so they exceed those of earlier runs.
-	first, next    uint64
-	used           time.Time
-	running        spans // their calls have not returned
-	long           spans // those that have lasted noticeDelay
-	unknown        spans // an earlier run may have used them
-	inherited      spans // of earlier runs; a server may get them until inheritedUntil
-	inheritedUntil time.Time
+	first, next     uint64
+	used            time.Time
+	running         spans // their calls have not returned
+	long            spans // those that have lasted noticeDelay
+	unknown         spans // an earlier run may have used them
+	inherited       spans // of earlier runs; a server may get them until inheritedUntil
+	inheritedUntil  time.Time
+	unsaved, saving bool // see Service.note
 
 	settled spans
 	untold  bool // no message or notice has had all of settled
@@ -81,6 +82,7 @@ func (s *Service) held(o object) (held spans) {
 // begin numbers and signs the message of d, whose call has the given timeout.
 func (s *Service) begin(d *delivery, timeout time.Duration) {
 	s.mu.Lock()
+	s.calls++
 	st, held := s.stream(d.object), s.held(d.object)
 	d.header = &wire.ServersHeader{
 		Seq: st.next, First: st.first, Running: st.running.covered(maxRuns).pack(), Held: held.newest(maxHeld).pack(), Unknown: st.unknown.pack(),
@@ -164,17 +166,27 @@ func (s *Service) end(d *delivery, expires time.Time) {
 	s.shrink()
 }
 
-// note persists, in the background, what the messages of the next run must follow.
+// note persists, in the background, what the messages of the next run must follow. Calls during a
+// write share the next one. The caller holds s.mu.
 func (s *Service) note(o object) {
-	s.inbox.putNote(s.group, keyOf(idspace.ID{}, o.id(0)), func() []byte {
+	st := s.stream(o)
+	st.unsaved = true
+	if st.saving || s.cfg.Datastore == nil {
+		return
+	}
+	st.saving = s.group.Go(func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		st := s.stream(o)
-		held, until := s.held(o).plus(st.long).newest(maxHeld), st.inheritedUntil
-		if len(held.minus(st.inherited)) > 0 {
-			until = time.Now().Add(s.cfg.RepairTime)
+		for st.unsaved {
+			st.unsaved = false
+			held, until := s.held(o).plus(st.long).newest(maxHeld), st.inheritedUntil
+			if len(held.minus(st.inherited)) > 0 {
+				until = time.Now().Add(s.cfg.RepairTime)
+			}
+			note := wire.Pack(&wire.ServersHeader{Seq: st.next, Running: st.unknown.pack(), Held: held.pack(), SentMs: uint64(max(until.UnixMilli(), 0))})
+			s.unlocked(func() { s.inbox.putNote(s.group.Context(), keyOf(idspace.ID{}, o.id(0)), note) })
 		}
-		return wire.Pack(&wire.ServersHeader{Seq: st.next, Running: st.unknown.pack(), Held: held.pack(), SentMs: uint64(max(until.UnixMilli(), 0))})
+		st.saving = false
 	})
 }
 

@@ -22,7 +22,11 @@ func (s *Service) handle(ctx context.Context, in overlay.Inbound) ([]byte, error
 	}
 	from := stream{in.From, objectOf(m.Guid, m.App)}
 	if !s.node.Serves(pointers.Key(from.object)) {
-		s.withOrder(from, func(o *line) { o.since = math.MaxUint64 }) // The subscription has ended.
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if l := s.lines[from]; l != nil && !l.serving {
+			l.since = math.MaxUint64 // The subscription has ended.
+		}
 		return wire.Pack(new(wire.ServersAnswer)), nil
 	}
 	if len(m.Recent) > 0 {
@@ -58,53 +62,57 @@ func (s *Service) receive(ctx context.Context, in overlay.Inbound, m *wire.Serve
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
 		defer cancel()
 	}
-	t, done, err := s.startHandler(in, m, h, true)
+	from := stream{in.From, objectOf(m.Guid, m.App)}
+	t, done, err := s.admit(in, m, h, true)
 	if h != nil { // A sender that is waiting for this answer is not silent.
-		from := stream{in.From, objectOf(m.Guid, m.App)}
 		s.hear(from, m, h, maxQuiet)
 		defer s.hear(from, m, h, milliseconds(m.QuietMs))
 	}
-	if errors.Is(err, errBacklog) {
-		return t.describe(&wire.ServersAnswer{Lacking: s.cfg.Self[:], Waiting: true, Behind: true}), nil
-	}
-	if err != nil {
+	full := errors.Is(err, errBacklog)
+	if err != nil && !full {
 		return nil, err
 	}
 	cost, began := creditPerCall, time.Now()
 	if m.Repair || in.Multicast { // A message that is sent directly follows a multicast.
 		cost = 0
 	}
-	behind := t != nil && t.isBehind(ctx, cost)
-	if done != nil && !behind {
+	answer := &wire.ServersAnswer{Behind: full || s.isBehind(ctx, t.key, done, m.Nested, cost)}
+	if done != nil && !answer.Behind {
 		select {
 		case <-done:
 		case <-ctx.Done():
 		}
 	}
-	answer := &wire.ServersAnswer{Behind: behind}
-	if t != nil {
-		t.describe(answer)
-	}
 	if m.ToAll {
 		answer.WorkMs = inMilliseconds(time.Since(began))
 	}
-	return s.withOutcome(answer, s.inbox.outcomeOf(s.inbox.keyFor(in.From, m.Id, m.Header != nil))), nil
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	answer.Waiting, answer.Wants = full || s.queued[t.key] != nil, t.line.outstanding(t.held).pack()
+	return s.withOutcome(answer, s.inbox.outcomeOf(t.key)), nil
 }
 
-// startHandler runs the handler in the background, in the message's turn, unless the message has
-// been received before. It returns the turn, if there is one, and a channel that is closed when the
-// handler has returned, or nil if it already has.
-func (s *Service) startHandler(in overlay.Inbound, m *wire.ServersMessage, h *wire.ServersHeader, direct bool) (*ticket, <-chan struct{}, error) {
-	from, key := stream{in.From, objectOf(m.Guid, m.App)}, s.inbox.keyFor(in.From, m.Id, m.Header != nil)
-	t, full := s.turnOf(from, m, h, direct)
-	if full && s.inbox.outcomeOf(key) == unseen {
-		return t, nil, errBacklog
-	}
-	if !s.group.Enter() {
+// admit queues a message for its handler, unless it has been received before. done is closed when
+// the handler has returned, or nil if it already has.
+func (s *Service) admit(in overlay.Inbound, m *wire.ServersMessage, h *wire.ServersHeader, direct bool) (_ *turn, done <-chan struct{}, _ error) {
+	if s.group.Context().Err() != nil {
 		return nil, nil, overlay.ErrLeft
 	}
 	if s.inbox.isFull() {
 		s.inbox.sweep(s.group.Context())
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l := s.line(stream{in.From, objectOf(m.Guid, m.App)})
+	defer l.notify()
+	ordered := h
+	if len(s.lines) >= maxStreams && l.first == 0 && len(l.waiting) == 0 {
+		ordered = nil
+	}
+	t := l.place(m, ordered, direct, time.Now())
+	t.line, t.key = l, s.inbox.keyFor(in.From, m.Id, m.Header != nil)
+	if l.isFull(t) && s.inbox.outcomeOf(t.key) == unseen {
+		return t, nil, errBacklog
 	}
 	var firstSent time.Time
 	if age := max(m.ResentMs, m.AgeMs); age > 0 {
@@ -114,58 +122,25 @@ func (s *Service) startHandler(in overlay.Inbound, m *wire.ServersMessage, h *wi
 	if h != nil {
 		keep = lifetime(h)
 	}
-	expires := minuteOf(time.Now().Add(keep + dedupMargin))
-	isNew, done, err := s.inbox.begin(key, firstSent, expires)
-	if err != nil && t != nil && !s.inbox.covers(sentAt(h)) { // The age in m may be a lie.
-		t.refuse()
-	}
-	if isNew && t != nil && t.isStale(m) {
-		t.refuse()
-	} else if isNew && h != nil {
-		s.keepCopy(from, m, h)
-	}
-	if isNew && t != nil {
-		isNew = t.enter()
-		if !isNew {
-			s.inbox.end(key, failed)
-		}
+	t.expires = minuteOf(time.Now().Add(keep + dedupMargin))
+	isNew, done, err := s.inbox.begin(t.key, firstSent, t.expires)
+	if err != nil && !s.inbox.covers(sentAt(h)) { // The age in m may be a lie.
+		l.refuse(t)
 	}
 	if !isNew {
-		s.group.Leave()
 		return t, done, err
 	}
-	in.ID, in.App, in.Payload, in.Multicast = m.Id, m.App, m.Payload, true
-	in.GUID, in.Key = from.GUID, from.GUID
-	if h != nil {
-		in.Payload = bytes.Clone(in.Payload) // The handler may change it, and the copy is relayed.
+	if l.isStale(t, m) {
+		l.refuse(t)
+	} else if h != nil {
+		s.keepCopy(l.stream, m, h)
 	}
-	go func() {
-		defer s.group.Leave()
-		s.runHandler(in, key, expires, t)
-	}()
+	in.ID, in.App, in.Multicast = m.Id, m.App, true
+	in.Payload = bytes.Clone(m.Payload) // The handler may change it, and the copy is relayed.
+	in.GUID, in.Key = l.GUID, l.GUID
+	t.in = in
+	s.enter(t)
 	return t, done, nil
-}
-
-func (s *Service) runHandler(in overlay.Inbound, key messageKey, expires minute, t *ticket) {
-	if t != nil {
-		var err error
-		in.Missed, err = t.await(s.group.Context())
-		if err != nil {
-			return // The next run can still get it.
-		}
-		defer t.pass(true)
-	}
-	s.inbox.put(s.group.Context(), storeKey(expires, keyOf(in.From, in.ID)), nil)
-	if t != nil {
-		defer t.start(s.group.Context()).Stop()
-	}
-	ctx, cancel := context.WithTimeoutCause(s.group.Context(), handlerTimeout, errHandlerTimeout)
-	defer cancel()
-	if err := s.node.DeliverNested(ctx, in); err != nil {
-		s.inbox.end(key, failed)
-	} else {
-		s.inbox.end(key, handled)
-	}
 }
 
 // withOutcome adds the outcome of a message to an answer. While the handler is running, the answer

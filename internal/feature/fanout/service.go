@@ -46,7 +46,10 @@ type Service struct {
 
 	mu     sync.Mutex
 	outbox map[object]*outStream
-	orders map[stream]*line
+	lines  map[stream]*line
+	queued map[messageKey]*turn // the messages in lines whose handlers have not started
+	room   int                  // see queue
+	calls  uint64               // counts the calls of Send
 	buffer buffer
 	run    uint32 // changes when this node gives up a message, so that its servers stand in
 }
@@ -90,8 +93,8 @@ func Open(ctx context.Context, n Node, cfg Config) (*Service, error) {
 	return &Service{
 		group: job.NewGroup(), node: sender{n, semaphore.NewWeighted(maxSends)}, cfg: cfg, inbox: in, run: rand.Uint32(), last: newCache[object, audience](maxAudiences),
 		heard: newCache[messageKey, time.Time](maxStreams), unresponsive: unresponsiveSet{newCache[idspace.ID, time.Time](maxStreams)},
-		outbox: map[object]*outStream{}, orders: map[stream]*line{}, pushes: rate.NewLimiter(pushRate, pushRate),
-		buffer: buffer{added: job.NewSignal(), streams: map[stream]*keptStream{}},
+		outbox: map[object]*outStream{}, lines: map[stream]*line{}, queued: map[messageKey]*turn{}, room: maxQueuedBytes,
+		pushes: rate.NewLimiter(pushRate, pushRate), buffer: buffer{added: job.NewSignal(), streams: map[stream]*keptStream{}},
 
 		queriedObjects:   semaphore.NewWeighted(maxQueriedObjects),
 		repairMulticasts: semaphore.NewWeighted(maxRepairMulticasts),
@@ -113,11 +116,19 @@ func (s *Service) Start() {
 		for job.Sleep(ctx, time.Minute) {
 			s.inbox.sweep(ctx)
 			s.mu.Lock()
-			maps.DeleteFunc(s.orders, func(_ stream, o *line) bool { return o.hasExpired() })
-			maps.DeleteFunc(s.outbox, func(_ object, st *outStream) bool { return time.Since(st.used) > streamTTL })
+			forgetIdle(s.lines, func(l *line) bool { return l.isIdle(time.Now()) })
+			forgetIdle(s.outbox, func(st *outStream) bool { return time.Since(st.used) > streamTTL })
 			s.mu.Unlock()
 		}
 	})
+}
+
+// forgetIdle makes room for new streams. A loss can be counted only while both ends know the
+// stream, so age alone is no reason to forget it.
+func forgetIdle[K comparable, V any](streams map[K]V, isIdle func(V) bool) {
+	if len(streams) > maxStreams/2 {
+		maps.DeleteFunc(streams, func(_ K, v V) bool { return len(streams) > maxStreams/2 && isIdle(v) })
+	}
 }
 
 // Stop aborts running calls of Send, and waits for the background work and for running handlers.
@@ -167,6 +178,7 @@ func (s *Service) Send(ctx context.Context, key pointers.Key, payload []byte) (R
 	defer cancel()
 	defer context.AfterFunc(s.group.Context(), cancel)()
 	m := &wire.ServersMessage{Guid: key.GUID[:], App: key.App, Payload: bytes.Clone(payload)} // It may be resent after the call.
+	m.Nested = ctx.Value(nestedKey{}) != nil
 	d := &delivery{
 		sender: s.node, object: object(key), unresponsive: s.unresponsive, afterFailure: s.afterFailure, offer: s.offer,
 		keptMessage: &keptMessage{message: m, began: time.Now(), expires: time.Now().Add(MaxSendTime + s.cfg.RepairTime)},

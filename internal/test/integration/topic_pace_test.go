@@ -14,33 +14,29 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
-// expectAll checks that m has handled all messages in order, and returns its longest delay.
-func (l *topicLog) expectAll(t *testing.T, m *nodetest.Member) (latest time.Duration) {
+// expectAll checks that m has handled all messages in order.
+func (l *topicLog) expectAll(t *testing.T, m *nodetest.Member) {
 	t.Helper()
 	got, missed := l.of(m)
 	if len(got) != len(l.calls) || missed > 0 {
 		t.Errorf("it has %d of %d messages, and was told of %d", len(got), len(l.calls), missed)
 	}
 	l.check(t, m, nil, time.Time{})
-	for i, n := range got {
-		latest = max(latest, l.runs[m.ID()][i].began.Sub(l.calls[n].began))
-	}
-	return latest
 }
 
-// Handlers overlap if their sender does not wait for them, so the subscriber stays current.
+// Handlers do not overlap if their sender does not wait for them. The subscriber falls behind, also
+// for longer than the sender keeps a message, and loses nothing.
 func TestTopicWithSlowHandler(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
+		const count, work = 30, 8 * time.Second
 		c, l := newTopic(t, p2ptest.Config{Seed: 1}, 3)
-		l.setDelay(c.Live[2], 8*time.Second)
-		for range 30 {
+		l.setDelay(c.Live[2], work)
+		for range count {
 			l.send(t.Context(), c.Live[0], time.Second)
 		}
-		sleep(10 * time.Second)
-		if latest := l.expectAll(t, c.Live[2]); latest > time.Second {
-			t.Errorf("a message was %v late", latest)
-		}
+		sleep(count * (work - time.Second))
+		l.expectAll(t, c.Live[2])
 	})
 }
 

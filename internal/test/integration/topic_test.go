@@ -26,19 +26,21 @@ type topicLog struct {
 	missed map[tapestry.ID]int
 	runs   map[tapestry.ID][]topicRun    // for each element of got
 	delays map[tapestry.ID]time.Duration // of each handler
+	// react, if not nil, runs at the end of each handler.
+	react  func(ctx context.Context, m *nodetest.Member, number int)
+	active int // handlers
 }
 
 // A topicRun is one call of a handler.
 type topicRun struct {
 	began time.Time
-	took  time.Duration
+	ended time.Time // zero while it runs
 }
 
 type topicCall struct {
 	from            tapestry.ID
 	began, returned time.Time // returned is zero if the sender has crashed first
-	timeout         time.Duration
-	forgotten       bool // the sender has restarted without a record of the call
+	forgotten       bool      // the sender has restarted without a record of the call
 }
 
 // newTopic returns a cluster whose first two members only send.
@@ -46,7 +48,7 @@ func newTopic(t *testing.T, network p2ptest.Config, size int, opts ...tapestry.O
 	c := nodetest.NewClusterOn(t, network, opts...)
 	l := &topicLog{got: map[tapestry.ID][]int{}, missed: map[tapestry.ID]int{}, runs: map[tapestry.ID][]topicRun{}, delays: map[tapestry.ID]time.Duration{}}
 	c.BeforeJoin(func(m *nodetest.Member) {
-		m.Handle(app, tapestry.HandlerFunc(func(_ context.Context, in tapestry.Message) ([]byte, error) {
+		m.Handle(app, tapestry.HandlerFunc(func(ctx context.Context, in tapestry.Message) ([]byte, error) {
 			number, _ := strconv.Atoi(string(in.Payload))
 			l.mu.Lock()
 			if in.From != l.calls[number].from || !in.Authenticated {
@@ -54,10 +56,18 @@ func newTopic(t *testing.T, network p2ptest.Config, size int, opts ...tapestry.O
 			}
 			l.got[m.ID()] = append(l.got[m.ID()], number)
 			l.missed[m.ID()] += int(in.Missed)
-			delay := l.delays[m.ID()]
-			l.runs[m.ID()] = append(l.runs[m.ID()], topicRun{time.Now(), delay})
+			delay, react, run := l.delays[m.ID()], l.react, len(l.runs[m.ID()])
+			l.runs[m.ID()] = append(l.runs[m.ID()], topicRun{began: time.Now()})
+			l.active++
 			l.mu.Unlock()
 			time.Sleep(delay) // bubble: that of the test
+			if react != nil {
+				react(ctx, m, number)
+			}
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			l.runs[m.ID()][run].ended = time.Now()
+			l.active--
 			return nil, nil
 		}))
 	})
@@ -72,11 +82,15 @@ func newTopic(t *testing.T, network p2ptest.Config, size int, opts ...tapestry.O
 
 // send sends the next message. Its call counts as returned unless crashed is done by then.
 func (l *topicLog) send(crashed context.Context, from *nodetest.Member, timeout time.Duration) tapestry.MulticastReport {
+	return l.sendWith(context.Background(), crashed, from, timeout)
+}
+
+func (l *topicLog) sendWith(ctx, crashed context.Context, from *nodetest.Member, timeout time.Duration) tapestry.MulticastReport {
 	l.mu.Lock()
 	number := len(l.calls)
-	l.calls = append(l.calls, topicCall{from: from.ID(), began: time.Now(), timeout: timeout})
+	l.calls = append(l.calls, topicCall{from: from.ID(), began: time.Now()})
 	l.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	report, _ := from.RouteToAll(ctx, topic, app, []byte(strconv.Itoa(number))) // Even a call that fails is ordered.
 	l.mu.Lock()
@@ -91,6 +105,39 @@ func (l *topicLog) setDelay(m *nodetest.Member, delay time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.delays[m.ID()] = delay
+}
+
+// echo makes the handlers of m publish after every third message, also after its own. They pass on
+// their context for every other one. No such call may last until the handler's context ends.
+func (l *topicLog) echo(t *testing.T, m *nodetest.Member) {
+	left := 8
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.react = func(handler context.Context, at *nodetest.Member, number int) {
+		l.mu.Lock()
+		publishes := at == m && number%3 == 0 && left > 0
+		if publishes {
+			left--
+		}
+		l.mu.Unlock()
+		if !publishes {
+			return
+		}
+		l.sendWith([]context.Context{handler, context.Background()}[number%2], t.Context(), m, time.Minute)
+		if handler.Err() != nil {
+			t.Errorf("the handler of %d has stalled in its call", number)
+		}
+	}
+}
+
+// drain waits for the backlogs of the handlers.
+func (l *topicLog) drain() {
+	for active := true; active; {
+		sleep(15 * time.Second)
+		l.mu.Lock()
+		active = l.active > 0
+		l.mu.Unlock()
+	}
 }
 
 // forget records a restart of a sender. With a datastore, it forgets only calls that were running.
@@ -109,7 +156,8 @@ func (l *topicLog) of(m *nodetest.Member) (got []int, missed int) {
 }
 
 // Agreement, order and at most once hold in random histories of crashes, partitions and loss, with
-// slow handlers, short deadlines, late subscribers and senders without a datastore.
+// slow and publishing handlers, short deadlines, long quiet times, late subscribers and senders
+// without a datastore.
 func TestTopicHistories(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 2, 30)), func(t *testing.T, seed uint64) {
@@ -122,6 +170,9 @@ func TestTopicHistories(t *testing.T) {
 			stateless := rng.IntN(3) == 0 // applies to the second sender
 			for _, m := range subscribers {
 				l.setDelay(m, []time.Duration{0, 0, 0, 50 * time.Millisecond, 700 * time.Millisecond, 4 * time.Second}[rng.IntN(6)])
+			}
+			if seed%2 == 0 {
+				l.echo(t, steady)
 			}
 			subscribed := map[tapestry.ID]time.Time{}
 			traffic := func() {
@@ -152,7 +203,7 @@ func TestTopicHistories(t *testing.T) {
 				sleep(time.Duration(rng.IntN(5)) * time.Second)
 				senders[i] = c.Restart(from, disk)
 			}
-			for range 5 {
+			for round := range 5 {
 				i := 1 + rng.IntN(len(subscribers)-1)
 				away, fault := subscribers[i], rng.IntN(4)
 				t.Logf("fault %d of %v from message %d on", fault, away.ID(), len(l.calls))
@@ -168,7 +219,11 @@ func TestTopicHistories(t *testing.T) {
 					c.Net.SetLoss(0.2)
 				}
 				traffic()
-				if c.Net.SetLoss(0); rng.IntN(2) == 0 {
+				c.Net.SetLoss(0)
+				if seed%5 == 0 && round == 2 { // All copies expire.
+					sleep(15 * time.Minute)
+				}
+				if rng.IntN(2) == 0 {
 					crashSender()
 				}
 				if c.Net.HealPartitions(); disk != nil {
@@ -189,11 +244,15 @@ func TestTopicHistories(t *testing.T) {
 				traffic()
 				sleep(time.Duration(rng.IntN(15)) * time.Second)
 			}
-			sleep(90 * time.Second)
-			for _, from := range senders { // Only a later message reports a gap.
+			sleep(75 * time.Second)
+			l.drain()
+			l.mu.Lock()
+			l.react = nil
+			l.mu.Unlock()
+			for _, from := range append(senders, steady) { // Only a later message reports a gap.
 				l.send(t.Context(), from, 10*time.Second)
 			}
-			sleep(15 * time.Second)
+			l.drain()
 			agreed, _ := l.of(steady)
 			for _, m := range subscribers {
 				l.check(t, m, agreed, subscribed[m.ID()])
@@ -222,7 +281,8 @@ func (l *topicLog) check(t *testing.T, m *nodetest.Member, agreed []int, subscri
 	} else if len(lost) > 0 {
 		t.Logf("%v lacks %v, of which others have %v, and was told of %d", m.ID(), lost, mustReport, missed)
 	}
-	const slack = 10 * time.Millisecond
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	runs := l.runs[m.ID()]
 	for i, first := range got {
 		for j := i + 1; j < len(got); j++ {
@@ -230,7 +290,7 @@ func (l *topicLog) check(t *testing.T, m *nodetest.Member, agreed []int, subscri
 			switch {
 			case first == got[j] || b.precedes(a):
 				t.Errorf("%v has handled %d before %d: %v", m.ID(), first, got[j], got)
-			case a.precedes(b) && runs[j].began.Sub(runs[i].began) < min(runs[i].took, a.timeout)-slack:
+			case a.from == b.from && (runs[i].ended.IsZero() || runs[j].began.Before(runs[i].ended)):
 				t.Errorf("%v has not waited for the handler of %d before that of %d", m.ID(), first, got[j])
 			}
 		}
