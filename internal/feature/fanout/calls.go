@@ -33,15 +33,12 @@ func (s sender) newCallGroup(timeout time.Duration) *callGroup {
 // start runs either call or skip in the background.
 func (g *callGroup) start(ctx context.Context, call func(context.Context), skip func()) {
 	g.Go(func() {
-		err := g.turns.Acquire(ctx, 1)
-		if err == nil {
-			defer g.turns.Release(1)
-		}
-		if err != nil || !time.Now().Before(g.until) {
+		if g.turns.Acquire(ctx, 1) != nil {
 			skip()
 			return
 		}
-		if err := g.shared.Acquire(ctx, 1); err != nil {
+		defer g.turns.Release(1)
+		if !time.Now().Before(g.until) || g.shared.Acquire(ctx, 1) != nil {
 			skip()
 			return
 		}

@@ -105,10 +105,7 @@ func (s *Service) Rounds() uint64 { return s.rounds.Load() }
 // Its digest also covers other due streams, in the given random order, because their objects often
 // have the same servers.
 func (s *Service) startRound(ctx context.Context, due []*keptStream) {
-	if len(due) == 0 {
-		return
-	}
-	if ok := s.runningRounds.TryAcquire(1); !ok {
+	if len(due) == 0 || !s.runningRounds.TryAcquire(1) {
 		return
 	}
 	ks, now := slices.MinFunc(due, func(a, b *keptStream) int { return a.next.Compare(b.next) }), time.Now()
@@ -269,6 +266,35 @@ func (s *Service) handleGossip(_ context.Context, in overlay.Inbound) ([]byte, e
 		return nil, nil
 	}
 	return wire.Pack(&wire.ServersAnswer{Lacking: s.cfg.Self[:]}), nil
+}
+
+// unseen returns the oldest of the offered messages that this node has yet to get. Those that it
+// can only count as missed come after all others.
+func (s *Service) unseen(from stream, offered spans) spans {
+	if !s.node.Serves(pointers.Key(from.object)) {
+		return nil
+	}
+	var skipped spans
+	s.mu.Lock()
+	if l := s.lines[from]; l != nil {
+		skipped = slices.DeleteFunc(offered.intersect(l.unknown), span.isJump) // A digest may cover unused numbers.
+		offered = offered.minus(l.closed).minus(l.waiting)
+	}
+	s.mu.Unlock()
+	if wanted := s.oldestUnseen(from, offered); len(wanted) > 0 {
+		return wanted
+	}
+	return s.oldestUnseen(from, skipped)
+}
+
+func (s *Service) oldestUnseen(from stream, offered spans) (wanted spans) {
+	for seq := range offered.newest(16 * maxHeld).all() {
+		wanted = wanted.plus(only(seq).when(s.inbox.outcomeOf(from.key(seq)) == unseen))
+		if wanted.count() == maxPushes || len(wanted) == maxRuns {
+			break
+		}
+	}
+	return wanted
 }
 
 var errExpired = errors.New("the relayed message has expired, or the clocks differ by more than a minute")

@@ -30,6 +30,9 @@ func (o object) id(seq uint64) uint64 {
 	return binary.BigEndian.Uint64(sum[:]) + seq
 }
 
+// key returns the key of a message in the inbox.
+func (s stream) key(seq uint64) messageKey { return keyOf(s.sender, s.id(seq)) }
+
 func objectOf(guid []byte, app string) object { return object{GUID: wire.ID(guid), App: app} }
 
 // signedText returns what the signature of m covers.

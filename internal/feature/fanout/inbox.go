@@ -30,8 +30,8 @@ type inbox struct {
 	outcomes map[messageKey]outcome
 	running  map[messageKey]chan struct{} // closed when the handler has returned
 	expiring map[minute][]messageKey
-	notes    map[messageKey]note
-	since    time.Time // outcomes has all unexpired messages that were received after this time
+	notes    map[messageKey][]byte // the state of each stream that the next run needs
+	since    time.Time             // outcomes has all unexpired messages that were received after this time
 }
 
 // A messageKey identifies a message and its sender.
@@ -103,14 +103,15 @@ func storeKey(expires minute, key messageKey) datastore.Key {
 func openInbox(ctx context.Context, store datastore.Batching, prefix string) (*inbox, error) {
 	in := &inbox{
 		outcomes: make(map[messageKey]outcome), running: make(map[messageKey]chan struct{}),
-		expiring: make(map[minute][]messageKey), notes: make(map[messageKey]note), since: time.Now(),
+		expiring: make(map[minute][]messageKey), notes: make(map[messageKey][]byte), since: time.Now(),
 	}
 	if store == nil {
 		return in, nil
 	}
 	in.store = namespace.Wrap(store, datastore.NewKey(prefix))
 	persisted := false
-	for e, err := range datastore.QueryIter(ctx, in.store, query.Query{}) {
+	byExpiry := query.Query{Orders: []query.Order{query.OrderByKey{}}} // The latest note on a stream counts.
+	for e, err := range datastore.QueryIter(ctx, in.store, byExpiry) {
 		if err != nil {
 			return nil, fmt.Errorf("reading %s: %w", prefix, err)
 		}
@@ -122,9 +123,7 @@ func openInbox(ctx context.Context, store datastore.Batching, prefix string) (*i
 			if expires != never {
 				in.expiring[expires] = append(in.expiring[expires], key)
 			}
-			if in.notes[key].expires < expires {
-				in.notes[key] = note{e.Value, expires}
-			}
+			in.notes[key] = e.Value
 		} else if err == nil {
 			in.outcomes[key], in.expiring[expires] = failed, append(in.expiring[expires], key)
 		}
@@ -157,21 +156,14 @@ func (in *inbox) put(ctx context.Context, k datastore.Key, value []byte, records
 	}
 }
 
-// A note is the state of a stream that the next run needs, however much later that begins.
-type note struct {
-	value   []byte
-	expires minute // of its key in the datastore
-}
-
-// note returns the latest note on a stream, or nil.
+// note returns the latest note on a stream. Without one, all its fields are zero.
 func (in *inbox) note(key messageKey) *wire.ServersHeader {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	saved, err := wire.Unpack(in.notes[key].value, new(wire.ServersHeader))
-	if err != nil {
-		return nil
+	if saved, err := wire.Unpack(in.notes[key], new(wire.ServersHeader)); err == nil {
+		return saved
 	}
-	return saved
+	return nil
 }
 
 // putNote is like put, for a note.
@@ -180,7 +172,7 @@ func (in *inbox) putNote(ctx context.Context, key messageKey, value []byte, reco
 		return
 	}
 	in.mu.Lock()
-	in.notes[key] = note{value, never}
+	in.notes[key] = value
 	in.mu.Unlock()
 	in.put(ctx, storeKey(never, key), value, records...)
 }

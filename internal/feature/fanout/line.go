@@ -2,14 +2,12 @@ package fanout
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/ipfs/go-datastore"
 
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
-	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
 
 // maxStreams is the number of streams that are ordered at the same time. Idle streams are
@@ -46,9 +44,9 @@ func (s *Service) line(from stream) *line {
 	if l := s.lines[from]; l != nil {
 		return l
 	}
-	l := &line{order: newOrder(s.inbox.note(keyOf(from.sender, from.id(0))), &s.room, time.Now()), stream: from, changed: make(chan struct{})}
+	l := &line{order: newOrder(s.inbox.note(from.key(0)), &s.room, time.Now()), stream: from, changed: make(chan struct{})}
 	for _, r := range l.closed { // The note may be older than the records of the messages.
-		for seq := r.hi; s.outcomeOf(from, seq) != unseen; seq++ {
+		for seq := r.hi; s.inbox.outcomeOf(from.key(seq)) != unseen; seq++ {
 			l.closed = l.closed.plus(only(seq))
 		}
 	}
@@ -58,14 +56,8 @@ func (s *Service) line(from stream) *line {
 	return l
 }
 
-// outcomeOf returns the outcome of a message of the stream, also in an earlier run.
-func (s *Service) outcomeOf(from stream, seq uint64) outcome {
-	return s.inbox.outcomeOf(keyOf(from.sender, from.id(seq)))
-}
-
 // enter queues a new message for its handler, unless it comes too late. The caller holds s.mu.
-func (s *Service) enter(t *turn) {
-	l := t.line
+func (s *Service) enter(l *line, t *turn) {
 	runAge := time.Since(time.UnixMicro(int64(t.header.GetFirst())))
 	if !l.enter(t, s.inbox.covers(time.Now().Add(-runAge))) { // By the monotonic clock, as for a copy.
 		s.inbox.end(t.key, failed)
@@ -113,7 +105,7 @@ func (s *Service) runHandler(ctx context.Context, t *turn, note []byte) {
 	if t.expires >= minuteOf(time.Now()) { // No sweep would delete an expired one.
 		records = append(records, storeKey(t.expires, keyOf(t.in.From, t.in.ID)))
 	}
-	s.inbox.putNote(ctx, keyOf(t.line.sender, t.line.id(0)), note, records...)
+	s.inbox.putNote(ctx, t.line.key(0), note, records...)
 	s.mu.Lock()
 	delete(s.queued, t.key)
 	s.mu.Unlock()
@@ -132,14 +124,13 @@ func (s *Service) isBehind(ctx context.Context, key messageKey, done <-chan stru
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for t := s.queued[key]; t != nil && ctx.Err() == nil; t = s.queued[key] {
-		l := t.line
-		wait := l.untilBehind(t, cost, stallTimeoutOf(nested, s.calls != l.calls), time.Now())
+		wait := t.line.untilBehind(t, cost, stallTimeoutOf(nested, s.calls != t.line.calls), time.Now())
 		if wait <= 0 {
 			return true
 		}
 		var changed chan struct{} // Otherwise each turn would wake all concurrent calls.
-		if l.isQueued(t) {
-			changed = l.changed
+		if t.line.isQueued(t) {
+			changed = t.line.changed
 		}
 		s.sleep(ctx, wait, changed, done)
 	}
@@ -163,36 +154,4 @@ func (s *Service) unlocked(f func()) {
 	s.mu.Unlock()
 	defer s.mu.Lock()
 	f()
-}
-
-// unseen returns the oldest of the offered messages that this node has yet to get. Those that it
-// can only count as missed come after all others.
-func (s *Service) unseen(from stream, offered spans) spans {
-	if !s.node.Serves(pointers.Key(from.object)) {
-		return nil
-	}
-	var skipped spans
-	s.mu.Lock()
-	if l := s.lines[from]; l != nil {
-		skipped = slices.DeleteFunc(offered.intersect(l.unknown), span.isJump) // A digest may cover unused numbers.
-		offered = offered.minus(l.closed).minus(l.waiting)
-	}
-	s.mu.Unlock()
-	if wanted := s.oldestUnseen(from, offered); len(wanted) > 0 {
-		return wanted
-	}
-	return s.oldestUnseen(from, skipped)
-}
-
-func (s *Service) oldestUnseen(from stream, offered spans) (wanted spans) {
-	for seq := range offered.newest(16 * maxHeld).all() {
-		if s.outcomeOf(from, seq) != unseen {
-			continue
-		}
-		wanted = wanted.plus(only(seq))
-		if wanted.count() == maxPushes || len(wanted) == maxRuns {
-			break
-		}
-	}
-	return wanted
 }

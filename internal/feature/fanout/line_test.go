@@ -152,9 +152,10 @@ func TestOlderNoteIsCompletedFromRecords(t *testing.T) {
 		t.Fatal(err)
 	}
 	var from stream
-	expires, key := minuteOf(time.Now().Add(streamTTL)), func(seq uint64) messageKey { return keyOf(from.sender, from.id(seq)) }
+	expires, key := minuteOf(time.Now().Add(streamTTL)), from.key
 	note := wire.Pack(&wire.ServersHeader{First: 1, Held: between(0, 3).pack()})
 	old.put(t.Context(), storeKey(expires, key(0)), note, storeKey(expires, key(3)), storeKey(expires, key(4)))
+	old.put(t.Context(), storeKey(expires-1, key(0)), wire.Pack(&wire.ServersHeader{First: 1, Held: only(0).pack()}))
 	s, err := Open(t.Context(), serving{}, Config{Datastore: store, Prefix: "inbox"})
 	if err != nil {
 		t.Fatal(err)
@@ -167,12 +168,12 @@ func TestOlderNoteIsCompletedFromRecords(t *testing.T) {
 func TestStreamsAndNotesAreBounded(t *testing.T) {
 	t.Parallel()
 	for extra := range 2 {
-		streams, in := map[int]bool{}, &inbox{notes: map[messageKey]note{}}
+		streams, in := map[int]bool{}, &inbox{notes: map[messageKey][]byte{}}
 		for i := range maxStreams/2 + extra {
 			streams[i] = i == 0
 		}
 		for i := range maxNotes + extra {
-			in.notes[messageKey(i)] = note{}
+			in.notes[messageKey(i)] = nil
 		}
 		forgetIdle(streams, func(idle bool) bool { return idle })
 		forgotten, _ := in.forget(time.Now())
@@ -193,7 +194,7 @@ func TestSameIDForTwoObjects(t *testing.T) {
 		for i, id := range []uint64{1, 2, 2} {
 			guid := idspace.ID{byte(i / 2)}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			a, err := s.receive(ctx, overlay.Inbound{}, &wire.ServersMessage{Id: id, Guid: guid[:]}, nil)
+			a, err := s.receive(ctx, stream{}, overlay.Inbound{}, &wire.ServersMessage{Id: id, Guid: guid[:]}, nil)
 			cancel()
 			if err != nil || a.Waiting != (i > 0) {
 				t.Errorf("message %d: %v, %v", i, a, err)

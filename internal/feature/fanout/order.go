@@ -76,12 +76,11 @@ func predecessors(h *wire.ServersHeader) spans {
 func (o *order) place(m *wire.ServersMessage, h *wire.ServersHeader, direct bool, now time.Time) *turn {
 	if h != nil && direct && h.First < o.first { // The sender's clock was set back during a restart.
 		o.unknown = nil // The new run may use these numbers.
-		if !o.isIdle(now) {
-			return &turn{arrived: now}
+		if o.isIdle(now) {
+			*o = newOrder(nil, o.queue.room, now)
 		}
-		*o = newOrder(nil, o.queue.room, now)
 	}
-	if h == nil {
+	if h == nil || (direct && h.First < o.first) {
 		return &turn{arrived: now}
 	}
 	if m.Subscribed || (m.AgeMs == 0 && !m.Repair) {
@@ -153,21 +152,23 @@ func (o *order) outstanding(messages spans) spans {
 // been missed before it. While it waits for predecessors, next returns only the remaining time.
 // The queue must have a message, and no current one.
 func (o *order) next(now time.Time) (t *turn, missed uint64, wait time.Duration) {
-	t = o.queue.turns[0]
+	q := &o.queue
+	t = q.turns[0]
 	wait = GapTimeout - min(now.Sub(t.arrived), now.Sub(o.filled))
 	if wait > 0 && len(o.outstanding(t.held)) > 0 {
 		return nil, 0, wait
 	}
 	o.advance(now)
-	o.queue.begin(t, now)
+	q.current, q.began, q.credit = t, now, min(q.credit+creditPerTurn, creditPerCall*len(q.turns))
 	missed, o.missed = o.missed, 0
 	return t, missed, 0
 }
 
-// overflow drops and returns the oldest message if the queue is too large. A later one remains,
-// which reports the loss.
+// overflow drops and returns the oldest message if the queue takes more memory than it leaves. So
+// the longest queues drop first, and a stuck handler leaves room for the other streams. A later
+// message remains, which reports the loss.
 func (o *order) overflow(now time.Time) *turn {
-	if !o.queue.isTooLarge() {
+	if len(o.queue.turns) < 2 || o.queue.bytes <= *o.queue.room {
 		return nil
 	}
 	o.missed++

@@ -54,8 +54,7 @@ func (q *queue) add(t *turn) {
 
 func (q *queue) pop() *turn {
 	t := q.turns[0]
-	q.turns[0] = nil
-	q.turns = q.turns[1:]
+	q.turns[0], q.turns = nil, q.turns[1:]
 	if len(q.turns) == 0 {
 		q.turns = nil // An idle stream keeps no array.
 	}
@@ -63,15 +62,6 @@ func (q *queue) pop() *turn {
 	*q.room += t.size()
 	return t
 }
-
-func (q *queue) begin(t *turn, now time.Time) {
-	q.current, q.began = t, now
-	q.credit = min(q.credit+creditPerTurn, creditPerCall*len(q.turns))
-}
-
-// isTooLarge reports whether the queue takes more memory than it leaves. So the longest queues drop
-// messages first, and a stuck handler leaves room for the other streams.
-func (q *queue) isTooLarge() bool { return len(q.turns) > 1 && q.bytes > *q.room }
 
 // isFull reports whether too many messages are waiting between a missing one and t.
 func (o *order) isFull(t *turn) bool {

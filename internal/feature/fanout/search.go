@@ -79,9 +79,7 @@ func (s *Service) search(ctx context.Context, ks *keptStream) {
 	// minRoundTimeout. The longer timeout must leave time to send the newest message.
 	timeout := max(min(ks.timeout, left/2), minRoundTimeout)
 	ks.incomplete, ks.unreachable = false, nil
-	s.mu.Unlock()
-	s.querySubtrees(ctx, ks, subtrees, asked, timeout)
-	s.mu.Lock()
+	s.unlocked(func() { s.querySubtrees(ctx, ks, subtrees, asked, timeout) })
 	ks.searching = false
 	if len(ks.unreachable) > 0 {
 		ks.timeout = min(2*timeout, maxRoundTimeout)

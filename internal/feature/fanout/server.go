@@ -45,7 +45,7 @@ func (s *Service) handle(ctx context.Context, in overlay.Inbound) ([]byte, error
 			h = nil // A replay must count for no more than a forgery.
 		}
 	}
-	answer, err := s.receive(ctx, in, m, h)
+	answer, err := s.receive(ctx, from, in, m, h)
 	return wire.Pack(answer), err
 }
 
@@ -56,13 +56,12 @@ const handlerTimeout = MaxSendTime - maxRoundTimeout
 var errHandlerTimeout = fmt.Errorf("%w: a handler of RouteToAll has at most %v", context.DeadlineExceeded, handlerTimeout)
 
 // receive handles m, whose header h may be nil, once. It answers duplicates with the same result.
-func (s *Service) receive(ctx context.Context, in overlay.Inbound, m *wire.ServersMessage, h *wire.ServersHeader) (*wire.ServersAnswer, error) {
+func (s *Service) receive(ctx context.Context, from stream, in overlay.Inbound, m *wire.ServersMessage, h *wire.ServersHeader) (*wire.ServersAnswer, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
 		defer cancel()
 	}
-	from := stream{in.From, objectOf(m.Guid, m.App)}
 	t, done, err := s.admit(in, m, h, true)
 	if h != nil { // A sender that is waiting for this answer is not silent.
 		s.hear(from, m, h, maxQuiet)
@@ -139,7 +138,7 @@ func (s *Service) admit(in overlay.Inbound, m *wire.ServersMessage, h *wire.Serv
 	in.Payload = bytes.Clone(m.Payload) // The handler may change it, and the copy is relayed.
 	in.GUID, in.Key = l.GUID, l.GUID
 	t.in = in
-	s.enter(t)
+	s.enter(l, t)
 	return t, done, nil
 }
 

@@ -126,9 +126,7 @@ func (s *Service) Start() {
 // forgetIdle makes room for new streams. A loss can be counted only while both ends know the
 // stream, so age alone is no reason to forget it.
 func forgetIdle[K comparable, V any](streams map[K]V, isIdle func(V) bool) {
-	if len(streams) > maxStreams/2 {
-		maps.DeleteFunc(streams, func(_ K, v V) bool { return len(streams) > maxStreams/2 && isIdle(v) })
-	}
+	maps.DeleteFunc(streams, func(_ K, v V) bool { return len(streams) > maxStreams/2 && isIdle(v) })
 }
 
 // Stop aborts running calls of Send, and waits for the background work and for running handlers.
@@ -223,10 +221,7 @@ func (s *Service) deliver(ctx context.Context, d *delivery) error {
 		if d.rounds > 1 {
 			d.giveUp(began)
 		}
-		if d.listed && d.awaited() == 0 {
-			break
-		}
-		if !job.Sleep(ctx, timeout/4) {
+		if (d.listed && d.awaited() == 0) || !job.Sleep(ctx, timeout/4) {
 			break
 		}
 	}

@@ -32,7 +32,7 @@ func TestRunBeginsAfterHeldMessagesIfClockWasSetBack(t *testing.T) {
 	var o object
 	sent := time.Now().Add(time.Hour).Truncate(time.Millisecond)
 	last := &wire.ServersHeader{Seq: 2, Held: only(1).pack(), SentMs: uint64(sent.Add(time.Minute).UnixMilli())}
-	s.inbox.notes[keyOf(idspace.ID{}, o.id(0))] = note{value: wire.Pack(last)}
+	s.inbox.notes[keyOf(idspace.ID{}, o.id(0))] = wire.Pack(last)
 	if began := time.UnixMicro(int64(s.stream(o).first)); began.Before(sent) {
 		t.Errorf("the run begins at %v, but a message was sent at %v", began, sent)
 	}
