@@ -55,15 +55,13 @@ type rumor struct {
 	announce time.Time // of the next digest to all nodes; zero if none is planned
 }
 
-// keepCopy keeps a message of another sender.
+// keepCopy keeps a message of another sender. The caller holds s.mu.
 func (s *Service) keepCopy(from stream, m *wire.ServersMessage, h *wire.ServersHeader) {
 	began := time.Now().Add(-milliseconds(m.AgeMs))
 	k := &keptMessage{
 		message: &wire.ServersMessage{Id: m.Id, Guid: m.Guid, App: m.App, Payload: m.Payload, Header: m.Header, Key: m.Key, Signature: m.Signature},
 		header:  h, began: began, expires: began.Add(min(milliseconds(h.KeepMs), s.cfg.RepairTime)), multicast: m.ToAll,
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	ks := s.buffer.streams[from]
 	if from.sender != s.cfg.Self && time.Until(k.expires) >= minQuiet && (ks == nil || !ks.kept.plus(ks.settled).has(h.Seq)) {
 		s.keep(from, k, minQuiet)
@@ -107,10 +105,7 @@ func (s *Service) Rounds() uint64 { return s.rounds.Load() }
 // Its digest also covers other due streams, in the given random order, because their objects often
 // have the same servers.
 func (s *Service) startRound(ctx context.Context, due []*keptStream) {
-	if len(due) == 0 {
-		return
-	}
-	if ok := s.runningRounds.TryAcquire(1); !ok {
+	if len(due) == 0 || !s.runningRounds.TryAcquire(1) {
 		return
 	}
 	ks, now := slices.MinFunc(due, func(a, b *keptStream) int { return a.next.Compare(b.next) }), time.Now()
@@ -273,6 +268,35 @@ func (s *Service) handleGossip(_ context.Context, in overlay.Inbound) ([]byte, e
 	return wire.Pack(&wire.ServersAnswer{Lacking: s.cfg.Self[:]}), nil
 }
 
+// unseen returns the oldest of the offered messages that this node has yet to get. Those that it
+// can only count as missed come after all others.
+func (s *Service) unseen(from stream, offered spans) spans {
+	if !s.node.Serves(pointers.Key(from.object)) {
+		return nil
+	}
+	var skipped spans
+	s.mu.Lock()
+	if l := s.lines[from]; l != nil {
+		skipped = slices.DeleteFunc(offered.intersect(l.unknown), span.isJump) // A digest may cover unused numbers.
+		offered = offered.minus(l.closed).minus(l.waiting)
+	}
+	s.mu.Unlock()
+	if wanted := s.oldestUnseen(from, offered); len(wanted) > 0 {
+		return wanted
+	}
+	return s.oldestUnseen(from, skipped)
+}
+
+func (s *Service) oldestUnseen(from stream, offered spans) (wanted spans) {
+	for seq := range offered.newest(16 * maxHeld).all() {
+		wanted = wanted.plus(only(seq).when(s.inbox.outcomeOf(from.key(seq)) == unseen))
+		if wanted.count() == maxPushes || len(wanted) == maxRuns {
+			break
+		}
+	}
+	return wanted
+}
+
 var errExpired = errors.New("the relayed message has expired, or the clocks differ by more than a minute")
 
 // receiveRelayed accepts a message from another server.
@@ -291,7 +315,7 @@ func (s *Service) receiveRelayed(packed []byte, in overlay.Inbound) error {
 	m.Subscribed, m.Repair = false, false // The signature does not cover these fields.
 	m.KeepMs, m.ResentMs, m.AgeMs = 0, 0, max(m.AgeMs, inMilliseconds(time.Since(sentAt(h))), 1)
 	in.From, in.Authenticated, in.Span = sender, true, nil
-	_, _, err = s.startHandler(in, m, h, false)
+	_, _, err = s.admit(in, m, h, false)
 	if errors.Is(err, ErrMaybeDuplicate) || errors.Is(err, errBacklog) {
 		return nil // The following ones may be newer.
 	}
