@@ -30,9 +30,10 @@ func newDuplex() (a, b duplex) {
 	return a, b
 }
 
-func (d duplex) Read(p []byte) (int, error) { return d.in.Read(p) }
-func (d duplex) CloseWrite() error          { return d.Conn.Close() }
-func (d duplex) Close() error               { return errors.Join(d.in.Close(), d.Conn.Close()) }
+func (d duplex) Read(p []byte) (int, error)        { return d.in.Read(p) }
+func (d duplex) SetReadDeadline(t time.Time) error { return d.in.SetReadDeadline(t) }
+func (d duplex) CloseWrite() error                 { return d.Conn.Close() }
+func (d duplex) Close() error                      { return errors.Join(d.in.Close(), d.Conn.Close()) }
 
 type hijackable struct {
 	*httptest.ResponseRecorder
@@ -192,6 +193,34 @@ func TestTunnelsAreLimitedAndEnd(t *testing.T) {
 		expect("closed", 0)
 		if rest, err := io.ReadAll(in); len(rest) > 0 || err != nil {
 			t.Errorf("after the shutdown: %q, %v", rest, err)
+		}
+	})
+}
+
+// A client may pause for just under five minutes, whichever direction has ended. It may also still
+// write after the origin has closed.
+func TestTunnelWaitsForSlowClient(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		m := tunnelMachine(t, "", func(_ string, conn duplex) {
+			conn.in.Close()
+			for range 3 {
+				io.WriteString(conn, "part")
+			}
+		})
+		for _, halfCloses := range []bool{false, true} {
+			conn, _, in := m.connect(t, "files.example:443", "")
+			if halfCloses {
+				conn.CloseWrite()
+			}
+			for i := range 3 {
+				time.Sleep(5*time.Minute - time.Second) // bubble: that of the test
+				if _, err := io.WriteString(conn, "window update"); err != nil && !halfCloses {
+					t.Fatalf("write %d: %v", i, err)
+				}
+				if _, err := io.ReadFull(in, make([]byte, len("part"))); err != nil {
+					t.Fatalf("half-closed %v, part %d: %v", halfCloses, i, err)
+				}
+			}
 		}
 	})
 }

@@ -5,19 +5,21 @@ import (
 	"io"
 	"net"
 	"sync/atomic"
+
+	"github.com/tapestry-dolr/tapestry/internal/base/socket"
 )
 
 // A backendConn is the connection of a call. Its protocol is unknown, so the first read decides the
 // outcome: any data is a success, and an end without data is a failure.
 type backendConn struct {
-	duplex
+	socket.Duplex
 	call       *call
 	judged     bool
 	callerDone atomic.Bool // the caller has ended its direction
 }
 
 func (c *backendConn) Read(p []byte) (int, error) {
-	n, err := c.duplex.Read(p)
+	n, err := c.Duplex.Read(p)
 	if !c.judged {
 		c.judged = true
 		c.judge(n, err)
@@ -50,10 +52,5 @@ func (c *backendConn) expectsResponse() bool {
 
 func (c *backendConn) CloseWrite() error {
 	c.callerDone.Store(true)
-	return c.duplex.CloseWrite()
-}
-
-func (c *backendConn) Reset() error {
-	reset(c.duplex)
-	return nil
+	return c.Duplex.CloseWrite()
 }

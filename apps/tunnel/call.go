@@ -12,6 +12,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/tapestry-dolr/tapestry/internal/base/socket"
 	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/balancing"
 	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/mux"
 	"github.com/tapestry-dolr/tapestry/locate/replicas"
@@ -101,7 +102,7 @@ func (c *call) dial(ctx context.Context) *backendConn {
 	conn, err := c.backend.connect(ctx, c.caller)
 	if err == nil {
 		c.accepted()
-		return &backendConn{duplex: conn.(duplex), call: c}
+		return &backendConn{Duplex: conn.(socket.Duplex), call: c}
 	}
 	if ctx.Err() != context.Canceled {
 		c.refused()

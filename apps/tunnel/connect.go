@@ -14,6 +14,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/socket"
 	"github.com/tapestry-dolr/tapestry/service"
 )
 
@@ -136,12 +137,13 @@ func (p *port) run() {
 }
 
 func (p *port) forward(ctx context.Context, local net.Conn) {
+	socket.ResetOnClose(local, true) // The client already waits for data during the dial.
 	d := p.f.dialers.acquire(p.route.Load().ConnectSpec)
 	defer d.release()
 	remote, err := d.DialContext(ctx, "tcp", p.name)
 	if err != nil {
 		p.fail(err)
-		reset(local)
+		local.Close()
 		return
 	}
 	p.tunnels.forward(ctx, local, remote)
@@ -174,7 +176,7 @@ func (f *Forwarder) Pipe(ctx context.Context, spec ConnectSpec, open func() (net
 	d.keep()
 	local, err := open()
 	if err != nil {
-		reset(remote)
+		socket.Reset(remote)
 		return err
 	}
 	ended := make(chan struct{})

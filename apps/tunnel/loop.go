@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/base/socket"
 	"github.com/tapestry-dolr/tapestry/service"
 )
 
@@ -83,22 +84,22 @@ func (f *Forwarder) dialBackend(ctx context.Context, address string) (net.Conn, 
 	if err != nil {
 		return nil, fmt.Errorf("%s is this daemon's own port for connect: %w", address, err)
 	}
-	return guardedDuplex{c.(duplex), p.tunnels.guard(c, func() { reset(c) })}, nil
+	return guardedDuplex{c.(socket.Duplex), p.tunnels.guard(c, func() { socket.Reset(c) })}, nil
 }
 
 // A guardedDuplex ends its guard when it is closed.
 type guardedDuplex struct {
-	duplex
+	socket.Duplex
 	stop func()
 }
 
 func (c guardedDuplex) Close() error {
 	c.stop()
-	return c.duplex.Close()
+	return c.Duplex.Close()
 }
 
 func (c guardedDuplex) Reset() error {
-	reset(c.duplex)
+	socket.Reset(c.Duplex)
 	return nil
 }
 

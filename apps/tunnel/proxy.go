@@ -116,7 +116,7 @@ func (p *proxy) dial(ctx context.Context, host string) (net.Conn, error) {
 // serveConn tells the protocols apart by the first byte.
 func (p *proxy) serveConn(ctx context.Context, local net.Conn) {
 	defer local.Close()
-	defer context.AfterFunc(ctx, func() { reset(local) })()
+	defer context.AfterFunc(ctx, func() { local.Close() })() // socket.ResetOnClose marks a truncation.
 	local.SetReadDeadline(time.Now().Add(handshakeTimeout))
 	first := make([]byte, 1)
 	if _, err := io.ReadFull(local, first); err != nil {

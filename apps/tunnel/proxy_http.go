@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/socket"
 )
 
 // proxyIdleTimeout closes an HTTP client's connection that has no request.
@@ -28,14 +29,17 @@ var discardLog = log.New(io.Discard, "", 0)
 // serveHTTP serves a client from which first has been read, until its connection is closed.
 func (p *proxy) serveHTTP(ctx context.Context, local net.Conn, first []byte) {
 	closed := make(chan struct{})
-	c := &peekedConn{local.(duplex), io.MultiReader(bytes.NewReader(first), local), sync.OnceFunc(func() { close(closed) })}
+	c := &peekedConn{local.(socket.Duplex), io.MultiReader(bytes.NewReader(first), local), sync.OnceFunc(func() { close(closed) })}
 	server := http.Server{ReadHeaderTimeout: handshakeTimeout, IdleTimeout: proxyIdleTimeout, MaxHeaderBytes: maxProxyHeader, ErrorLog: discardLog}
 	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.Method == http.MethodConnect:
 			p.serveConnect(ctx, w, r.URL.Hostname(), local)
 		case r.URL.Scheme == "http":
+			// HTTP/1.0 may end a response by closing. A truncated response leaves by a panic.
+			socket.ResetOnClose(local, !r.ProtoAtLeast(1, 1))
 			p.serveRequest(ctx, w, r)
+			socket.ResetOnClose(local, false)
 		default: // Any web page can make a browser send a plain request, so its Host is not honored.
 			http.Error(w, "this is a proxy for services: curl -x http://"+local.LocalAddr().String()+" http://NAME/", http.StatusBadRequest)
 		}
@@ -54,7 +58,7 @@ func (p *proxy) serveConnect(ctx context.Context, w http.ResponseWriter, host st
 	}
 	hijacked, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
-		reset(remote)
+		socket.Reset(remote)
 		return
 	}
 	defer hijacked.Close()
@@ -109,7 +113,7 @@ func (p *proxy) writeError(w http.ResponseWriter, err error) {
 
 // A peekedConn is a connection whose first bytes are read again.
 type peekedConn struct {
-	duplex
+	socket.Duplex
 	reader  io.Reader
 	onClose func()
 }
@@ -118,7 +122,7 @@ func (c *peekedConn) Read(b []byte) (int, error) { return c.reader.Read(b) }
 
 func (c *peekedConn) Close() error {
 	defer c.onClose()
-	return c.duplex.Close()
+	return c.Duplex.Close()
 }
 
 // A singleListener accepts one given connection.

@@ -96,3 +96,29 @@ func TestProxyHandshakes(t *testing.T) {
 	h.configure("proxy 0", "name other")
 	expectReset(t, c)
 }
+
+// HTTP/1.0 has no chunks, so only a reset can mark a truncated response.
+func TestProxyResetsTruncatedResponse(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		io.WriteString(w, "part")
+		http.NewResponseController(w).Flush()
+		if r.URL.Path == "/truncated" {
+			panic(http.ErrAbortHandler)
+		}
+	}))
+	defer server.Close()
+	h := newHost(t, newOverlay(t))
+	h.configure("proxy 0")
+	address := h.await("proxy at ")
+	expose(t, h.Forwarder, server.Listener.Addr().String(), "").await("is published")
+	for _, path := range []string{"whole", "truncated"} {
+		c := must(net.Dial("tcp", address))
+		fmt.Fprintf(c, "GET http://svc/%s HTTP/1.0\r\n\r\n", path)
+		got, err := io.ReadAll(c)
+		if whole := err == nil && strings.HasSuffix(string(got), "part"); whole != (path == "whole") {
+			t.Errorf("%s: %q, %v", path, got, err)
+		}
+		c.Close()
+	}
+}

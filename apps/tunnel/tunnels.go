@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/socket"
 	"github.com/tapestry-dolr/tapestry/service"
 )
 
@@ -42,12 +43,21 @@ func (t *tunnels) start(tunnel func(context.Context)) {
 	}
 }
 
-// forward is like splice, but resets the connections once they are no longer permitted.
+// forward splices a local connection and one of package service. It resets them once they are no
+// longer permitted.
 func (t *tunnels) forward(ctx context.Context, local, overlay net.Conn) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer t.guard(overlay, cancel)()
-	t.splice(ctx, local, overlay)
+	t.meter.forwarded.Inc()
+	t.meter.open.Inc()
+	defer t.meter.open.Dec()
+	raw := local
+	if wrapper, ok := local.(*backendConn); ok {
+		raw = wrapper.Duplex
+	}
+	near := socket.NewEnd(local.(socket.Duplex), raw, t.meter.received.Add)
+	socket.Splice(ctx, near, socket.NewEnd(overlay.(socket.Duplex), overlay, t.meter.sent.Add))
 }
 
 // guard calls cancel if the connection is or becomes forbidden before stop is called.

@@ -1,5 +1,5 @@
-// Package socket offers what package net does not: writes that do not block, and a portable test
-// for the errors of sockets.
+// Package socket offers what package net does not: writes that do not block, a portable test for
+// the errors of sockets, and a splice of two connections that passes failures on.
 package socket
 
 import (

@@ -5,75 +5,66 @@ import (
 	"io"
 	"net"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/base/socket"
 )
 
 // splice confirms the tunnel, and copies in both directions until both have ended. early is what
 // the client has sent before the confirmation.
 func (s *Server) splice(client, server net.Conn, early string) {
-	defer server.Close()
-	defer client.Close()
-	abort := func() {
-		if tcp, ok := client.(interface{ SetLinger(int) error }); ok {
-			_ = tcp.SetLinger(0) // A reset keeps the client from taking a part for the whole.
-		}
-		client.Close()
-		server.Close()
+	ctx, cancel := context.WithCancel(s.group.Context())
+	defer cancel()
+	idle := time.AfterFunc(idleTimeout, cancel)
+	defer idle.Stop()
+	count := func(bytes float64) {
+		s.bytes.Add(int64(bytes))
+		idle.Reset(idleTimeout)
 	}
-	defer context.AfterFunc(s.group.Context(), abort)()
-	idle := &idleTimer{timer: time.AfterFunc(idleTimeout, abort), bytes: &s.bytes}
-	defer idle.timer.Stop()
-	if _, err := io.WriteString(client, "HTTP/1.1 200 Connection established\r\n\r\n"); err != nil {
-		return
-	}
-	var upload sync.WaitGroup
-	defer upload.Wait()
-	upload.Go(func() {
-		// An origin that no longer reads may still have sent a response, so an error ends only this
-		// direction.
-		_, _ = io.Copy(server, io.TeeReader(io.MultiReader(strings.NewReader(early), client), idle))
-		closeWrite(server)
-		idle.shorten()
-		_, _ = io.Copy(io.Discard, client) // Unread bytes would make Close reset the connection.
-	})
-	_, err := io.Copy(client, io.TeeReader(s.limits.Reader(s.group.Context(), server), idle))
-	switch {
-	case err != nil:
-		abort()
-	case closeWrite(client):
-		idle.shorten()
-	default:
-		client.Close()
-	}
+	// After an error of these calls, the splice fails too.
+	_ = client.SetWriteDeadline(time.Now().Add(writeTimeout))
+	_, _ = io.WriteString(client, "HTTP/1.1 200 Connection established\r\n\r\n")
+	_ = client.SetWriteDeadline(time.Time{})
+	near := socket.NewEnd(clientConn{client, io.MultiReader(strings.NewReader(early), client)}, client, count)
+	near.Drain = true // A slow client of HTTP/2 still sends window updates after the origin has closed.
+	socket.Splice(ctx, near, socket.NewEnd(&originConn{Conn: server, in: s.limits.Reader(ctx, server)}, server, count))
 }
 
-// closeWrite ends the outgoing direction of conn, and reports whether it could.
-func closeWrite(conn net.Conn) bool {
-	half, ok := conn.(interface{ CloseWrite() error })
-	return ok && half.CloseWrite() == nil
+// A clientConn is the client's end of a tunnel.
+type clientConn struct {
+	net.Conn
+	in io.Reader
 }
 
-// An idleTimer counts the bytes that are written to it, and expires without them.
-type idleTimer struct {
-	timer   *time.Timer
-	bytes   *atomic.Int64
+func (c clientConn) Read(p []byte) (int, error) { return c.in.Read(p) }
+
+// CloseWrite closes the whole connection if it cannot close one direction.
+func (c clientConn) CloseWrite() error {
+	if half, ok := c.Conn.(socket.Duplex); ok && half.CloseWrite() == nil {
+		return nil
+	}
+	return c.Close()
+}
+
+// An originConn is the origin's end of a tunnel. After CloseWrite, its reads have closingTimeout.
+type originConn struct {
+	net.Conn
+	in      io.Reader
 	closing atomic.Bool
 }
 
-// Write implements io.Writer.
-func (t *idleTimer) Write(p []byte) (int, error) {
-	t.bytes.Add(int64(len(p)))
-	if t.closing.Load() {
-		t.timer.Reset(closingTimeout)
-	} else {
-		t.timer.Reset(idleTimeout)
+func (c *originConn) Read(p []byte) (int, error) {
+	if c.closing.Load() {
+		_ = c.SetReadDeadline(time.Now().Add(closingTimeout)) // If it fails, so does the read.
 	}
-	return len(p), nil
+	return c.in.Read(p)
 }
 
-func (t *idleTimer) shorten() {
-	t.closing.Store(true)
-	t.timer.Reset(closingTimeout)
+func (c *originConn) CloseWrite() error {
+	c.closing.Store(true)
+	if half, ok := c.Conn.(socket.Duplex); ok {
+		_ = half.CloseWrite() // The origin may still have sent a response.
+	}
+	return c.SetReadDeadline(time.Now().Add(closingTimeout))
 }

@@ -23,7 +23,8 @@ const (
 	// idleTimeout ends a tunnel without bytes in either direction. An origin may take as long to
 	// begin a download.
 	idleTimeout = 5 * time.Minute
-	// closingTimeout replaces it once one direction has ended, because the client may have gone.
+	// closingTimeout bounds each wait for the origin once the client's direction has ended, because
+	// the client may have gone. The time that the client takes to read does not count.
 	closingTimeout = 30 * time.Second
 	// writeTimeout is how long a client may take to accept the response.
 	writeTimeout = 10 * time.Second

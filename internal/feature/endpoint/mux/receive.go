@@ -7,6 +7,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/base/socket"
 )
 
 // schedulingDelay is added to the round-trip time for which a window is sized.
@@ -24,9 +26,9 @@ type receiver struct {
 
 	window    int
 	grantedAt time.Time
-	starved   bool // the reader has had to wait since then
-	unacked   bool // the connection is in Session.unacked
-	sink      Sink // set while CopyTo waits for data
+	starved   bool        // the reader has had to wait since then
+	unacked   bool        // the connection is in Session.unacked
+	sink      socket.Sink // set while CopyTo waits for data
 }
 
 func (c *Conn) handleFin() {
@@ -147,17 +149,9 @@ func (c *Conn) Read(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// A Sink is a writer that can take data without blocking.
-type Sink interface {
-	io.Writer
-	// TryWrite writes as much of p as it can at once, and returns that length. It leaves errors to
-	// the next Write, and must not call the session.
-	TryWrite(p []byte) int
-}
-
 // CopyTo writes the connection's data to w until the end, without a buffer of its own. Small
 // amounts go to w as they arrive, without waking this goroutine. It must be the only reader.
-func (c *Conn) CopyTo(w Sink) (readErr, writeErr error) {
+func (c *Conn) CopyTo(w socket.Sink) (readErr, writeErr error) {
 	s := c.session
 	s.mu.Lock()
 	defer s.mu.Unlock()
