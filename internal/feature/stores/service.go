@@ -124,42 +124,33 @@ func (s *Service) TakeRuns() []catalog.Contents {
 }
 
 func (s *Service) loadSet(ctx context.Context, name string) (*objectSet, error) {
-	set, err := loadSet(ctx, s.node.Store, s.setKey(name))
+	set, err := loadSet(ctx, s.node.Store, s.key("objects", name), s.key("redo", name))
 	if err != nil {
 		return nil, err
 	}
-	set.samples = &samples{disk: s.node.Store, key: s.samplesKey(name), has: set.has}
+	set.samples = &samples{disk: s.node.Store, key: s.key("samples", name), has: set.has}
 	set.samples.load(ctx)
 	return set, nil
 }
 
-func (s *Service) samplesKey(name string) datastore.Key {
-	return datastore.NewKey(s.node.StoreKey("stores/samples/" + name))
-}
-
-func (s *Service) recordKey(name string) datastore.Key {
-	return datastore.NewKey(s.node.StoreKey("stores/records/" + name))
-}
-
-func (s *Service) setKey(name string) datastore.Key {
-	return datastore.NewKey(s.node.StoreKey("stores/objects/" + name))
+// key returns where the datastore has one kind of data of a store.
+func (s *Service) key(kind, name string) datastore.Key {
+	return datastore.NewKey(s.node.StoreKey("stores/" + kind + "/" + name))
 }
 
 func (s *Service) readRecords(ctx context.Context) (map[string]record, error) {
-	results, err := s.node.Store.Query(ctx, query.Query{Prefix: s.recordKey("").String()})
-	if err != nil {
-		return nil, overlay.DatastoreError(err)
-	}
-	entries, err := results.Rest()
 	records := map[string]record{}
-	for _, e := range entries {
+	for e, err := range datastore.QueryIter(ctx, s.node.Store, query.Query{Prefix: s.key("records", "").String()}) {
+		if err != nil {
+			return nil, overlay.DatastoreError(err)
+		}
 		var r record
 		if err := json.Unmarshal(e.Value, &r); err != nil {
 			return nil, overlay.DatastoreError(fmt.Errorf("%s: %w", e.Key, err))
 		}
 		records[path.Base(e.Key)] = r
 	}
-	return records, overlay.DatastoreError(err)
+	return records, nil
 }
 
 // Start answers queries. Once the node has joined, it checks the stores and publishes their
@@ -379,7 +370,7 @@ func (s *Service) openSet(ctx context.Context, name string, r record) (*objectSe
 
 func (s *Service) writeRecord(ctx context.Context, name string, r record) error {
 	text, _ := json.Marshal(r) // It has only strings and a bool.
-	return overlay.DatastoreError(errors.Join(s.node.Store.Put(ctx, s.recordKey(name), text), s.node.Store.Sync(ctx, s.recordKey(name))))
+	return putSynced(ctx, s.node.Store, s.key("records", name), text)
 }
 
 // Configure makes specs the stores of the config file. It withdraws the objects of a store that is
@@ -450,7 +441,7 @@ func (s *Service) Delete(ctx context.Context, name string) (c Change, _ error) {
 			app, c.Withdrawn = st.App, s.retire(st)
 		}
 		if _, err = s.openSet(ctx, name, record{}); err == nil {
-			err = errors.Join(s.node.Store.Delete(ctx, s.samplesKey(name)), s.node.Store.Delete(ctx, s.recordKey(name)))
+			err = errors.Join(s.node.Store.Delete(ctx, s.key("samples", name)), s.node.Store.Delete(ctx, s.key("records", name)))
 		}
 		if err != nil { // The next call, or the next store of that name, deletes them.
 			logger.Warnw("cannot delete the objects of a store from the datastore", "store", name, "error", err)

@@ -41,7 +41,7 @@ func (s *Service) Withdraw(ctx context.Context, name string, guids []idspace.ID)
 
 // Replace makes list the store's set, and publishes and withdraws the difference. It changes
 // nothing if list yields an error, or if another replacement begins before list has ended. Calls of
-// Add and Withdraw in that time take precedence over list.
+// Add and Withdraw in that time take precedence over list. A crash leaves the old or the new set.
 func (s *Service) Replace(ctx context.Context, name string, list iter.Seq2[idspace.ID, error]) (Change, error) {
 	st, err := s.find(name)
 	if err != nil {
@@ -115,11 +115,10 @@ func (s *Service) change(ctx context.Context, name string, named []idspace.ID, p
 		return Change{}, err
 	}
 	added, dropped, err := s.persist(ctx, st, named, p)
-	changed := slices.Concat(added, dropped)
 	if err != nil {
-		s.placer.postpone(st.App, changed)
 		return Change{}, err
 	}
+	changed := slices.Concat(added, dropped)
 	if named != nil { // The caller may be repeating a call that was left pending.
 		changed = named
 	}
@@ -136,7 +135,7 @@ func (s *Service) change(ctx context.Context, name string, named []idspace.ID, p
 	return Change{Added: len(added), Withdrawn: len(dropped), Pending: pending, Objects: st.set.len()}, nil
 }
 
-// persist changes the set. After an error, some of the objects that it returns may have changed.
+// persist changes the set. After an error, the set is unchanged.
 func (s *Service) persist(ctx context.Context, st *store, named []idspace.ID, p plan) (added, dropped []idspace.ID, err error) {
 	ctx, end, err := s.begin(ctx)
 	if err != nil {
@@ -163,10 +162,10 @@ func (s *Service) persist(ctx context.Context, st *store, named []idspace.ID, p 
 		}
 	}
 	ctx = s.group.Context() // The caller's leaving must not cut a replacement short.
-	if err = set.apply(ctx, added, true); err == nil {
-		err = set.apply(ctx, dropped, false)
+	if named == nil {
+		return added, dropped, set.replace(ctx, added, dropped)
 	}
-	return added, dropped, err
+	return added, dropped, set.apply(ctx, slices.Concat(added, dropped), len(added) > 0)
 }
 
 func (s *Service) totalObjects() (total int) {

@@ -2,6 +2,7 @@ package stores
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"path"
@@ -19,15 +20,21 @@ import (
 // writeChunk is the number of objects in one write to the datastore.
 const writeChunk = 10_000
 
+// A redo log is one value with an entry for each changed object: its GUID, and then 1 if it has
+// been added or 0 if it has been dropped.
+const logEntrySize = idspace.Size + 1
+
 // An objectSet is a store's set of objects. The datastore has an empty entry for each.
 type objectSet struct {
 	disk   datastore.Batching
 	prefix datastore.Key
+	logKey datastore.Key // of the redo log, which exists while the entries are being replaced
 
-	// writing serializes the changes, and guards the next three fields.
+	// writing serializes the changes, and guards the next four fields.
 	writing     job.Mutex
 	closed      bool         // the store has been removed
-	uncertain   []idspace.ID // the objects of a failed write, which the datastore may have applied
+	uncertain   []idspace.ID // the objects whose entries may differ from the set
+	logged      bool         // the datastore may have a redo log
 	replacement *replacement // the latest one whose list is being read, or nil
 
 	objects hosted.Set[struct{}]
@@ -38,9 +45,17 @@ type objectSet struct {
 // Those calls are later than the list, and so take precedence.
 type replacement struct{ touched map[idspace.ID]bool }
 
-// loadSet reads the set that the datastore has under prefix.
-func loadSet(ctx context.Context, disk datastore.Batching, prefix datastore.Key) (*objectSet, error) {
-	s := &objectSet{disk: disk, prefix: prefix, writing: job.NewMutex()}
+// loadSet reads the set that the datastore has under prefix, and finishes an interrupted
+// replacement.
+func loadSet(ctx context.Context, disk datastore.Batching, prefix, logKey datastore.Key) (*objectSet, error) {
+	s := &objectSet{disk: disk, prefix: prefix, logKey: logKey, writing: job.NewMutex()}
+	log, err := disk.Get(ctx, logKey)
+	if len(log)%logEntrySize != 0 {
+		err = fmt.Errorf("%s is truncated", logKey)
+	}
+	if err != nil && !errors.Is(err, datastore.ErrNotFound) {
+		return nil, overlay.DatastoreError(err)
+	}
 	results, err := disk.Query(ctx, query.Query{Prefix: prefix.String(), KeysOnly: true})
 	if err != nil {
 		return nil, overlay.DatastoreError(err)
@@ -56,6 +71,8 @@ func loadSet(ctx context.Context, disk datastore.Batching, prefix datastore.Key)
 		}
 		s.objects.Put(g, struct{}{})
 	}
+	s.logged = len(log) > 0
+	s.redo(ctx, log)
 	return s, ctx.Err()
 }
 
@@ -100,34 +117,87 @@ func (s *objectSet) diff(list []idspace.ID) (added, dropped []idspace.ID) {
 	return append(added, list...), dropped
 }
 
-// apply adds or removes objects, first in the datastore. After an error, some may have changed. The
-// caller must hold s.writing.
+// apply adds or removes objects, first in the datastore. After an error, the set is unchanged, but
+// a restart may find some of the changes. The caller must hold s.writing.
 func (s *objectSet) apply(ctx context.Context, guids []idspace.ID, add bool) error {
-	if err := s.write(ctx, s.uncertain, s.has); err != nil {
+	if err := s.flush(ctx); err != nil {
 		return err
 	}
-	s.uncertain = nil
-	for chunk := range slices.Chunk(guids, writeChunk) {
-		if err := s.write(ctx, chunk, func(idspace.ID) bool { return add }); err != nil {
-			s.uncertain = slices.Clone(chunk)
-			return err
+	if err := s.write(ctx, guids, func(idspace.ID) bool { return add }); err != nil {
+		s.uncertain = guids
+		return err
+	}
+	for _, g := range guids {
+		s.setMember(g, add)
+	}
+	return nil
+}
+
+// replace adds and drops objects atomically: it commits the change with a single write, that of
+// the redo log. The caller must hold s.writing.
+func (s *objectSet) replace(ctx context.Context, added, dropped []idspace.ID) error {
+	log := make([]byte, 0, (len(added)+len(dropped))*logEntrySize)
+	for member, guids := range [][]idspace.ID{dropped, added} {
+		for _, g := range guids {
+			log = append(append(log, g[:]...), byte(member))
 		}
-		for _, g := range chunk {
-			if add {
-				s.objects.Put(g, struct{}{})
-			} else {
-				s.objects.Delete(g)
-			}
+	}
+	if err := s.flush(ctx); err != nil || len(log) == 0 {
+		return err
+	}
+	s.logged = true
+	if err := putSynced(ctx, s.disk, s.logKey, log); err != nil {
+		return err
+	}
+	s.redo(ctx, log)
+	return nil
+}
+
+// redo applies a redo log that the datastore has.
+func (s *objectSet) redo(ctx context.Context, log []byte) {
+	for entry := range slices.Chunk(log, logEntrySize) {
+		s.setMember(idspace.ID(entry), entry[idspace.Size] == 1)
+		s.uncertain = append(s.uncertain, idspace.ID(entry))
+	}
+	_ = s.flush(ctx) // After an error the log remains, and the next change or start tries again.
+}
+
+func (s *objectSet) setMember(g idspace.ID, member bool) {
+	if member {
+		s.objects.Put(g, struct{}{})
+	} else {
+		s.objects.Delete(g)
+	}
+}
+
+// flush makes the entries agree with the set, and deletes the redo log, which would undo later
+// changes.
+func (s *objectSet) flush(ctx context.Context) error {
+	err := s.write(ctx, s.uncertain, s.has)
+	if err == nil && s.logged {
+		err = overlay.DatastoreError(errors.Join(s.disk.Delete(ctx, s.logKey), s.disk.Sync(ctx, s.logKey)))
+	}
+	if err == nil {
+		s.uncertain, s.logged = nil, false
+	}
+	return err
+}
+
+func putSynced(ctx context.Context, disk datastore.Datastore, key datastore.Key, value []byte) error {
+	return overlay.DatastoreError(errors.Join(disk.Put(ctx, key, value), disk.Sync(ctx, key)))
+}
+
+// write persists whether each object is a member.
+func (s *objectSet) write(ctx context.Context, guids []idspace.ID, isMember func(idspace.ID) bool) error {
+	for chunk := range slices.Chunk(guids, writeChunk) {
+		if err := s.writeBatch(ctx, chunk, isMember); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// write persists whether each object is a member.
-func (s *objectSet) write(ctx context.Context, guids []idspace.ID, isMember func(idspace.ID) bool) error {
-	if len(guids) == 0 {
-		return nil
-	}
+func (s *objectSet) writeBatch(ctx context.Context, guids []idspace.ID, isMember func(idspace.ID) bool) error {
 	ctx, cancel := overlay.WithDefaultTimeout(ctx)
 	defer cancel()
 	batch, err := s.disk.Batch(ctx)
