@@ -43,6 +43,46 @@ func TestRedirectAvoidsStoreWithoutTheFile(t *testing.T) {
 	})
 }
 
+func TestRedirectAvoidsStoreThatRefusesTheFile(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const page, login = "200 X\r\nContent-Type: text/html\r\nEtag: front", "302 X\r\nLocation: /login?next="
+		w := newStoreWorld(t, 1, 1)
+		w.withOrigin(0, "http://origin")
+		w.register(0, "a", "./kept", "./file", "./index.html")
+		for _, c := range []struct{ absent, name, file, want string }{
+			{"404 X", "file", "403 X", "origin"},
+			{"404 X", "file", "500 X", "origin"},
+			{"404 X", "file", "401 X", "a"},
+			{"404 X", "file", "429 X", "a"},
+			{"404 X", "file", "503 X", "a"},
+			{page, "file", page, "origin"},
+			{page, "file", page + "-of-another", "a"},
+			{page, "index.html", page, "a"},
+			{login + "absent", "file", login + "file", "origin"},
+			{login + "absent", "file", "302 X\r\nLocation: http://cdn/file", "a"},
+		} {
+			w.mu.Lock()
+			w.respond = func(r *http.Request) string {
+				switch {
+				case r.URL.Path == "/"+c.name:
+					return c.file
+				case r.URL.Path == "/kept":
+					return "200 X"
+				case r.Header.Get("Accept-Encoding") == "gzip":
+					return c.absent + "-gzip"
+				}
+				return c.absent
+			}
+			w.mu.Unlock()
+			w.pass(healthDelay)
+			if got := w.storeOf(0, "./"+c.name); got != c.want {
+				t.Errorf("%q: a redirect to %s", c, got)
+			}
+		}
+	})
+}
+
 func TestRedirectPrefersStoresThatAccept(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

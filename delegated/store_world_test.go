@@ -49,7 +49,8 @@ type storeWorld struct {
 
 	mu      sync.Mutex
 	state   map[string]storeState
-	evicted map[string]bool // by the path of the URL
+	evicted map[string]bool              // by the path of the URL
+	respond func(r *http.Request) string // if set, returns the status and the headers
 }
 
 type storeState int
@@ -140,8 +141,12 @@ func (w *storeWorld) dial(ctx context.Context, address string) (net.Conn, error)
 			if w.evicted[r.URL.Path] {
 				status = http.StatusNotFound
 			}
+			head := fmt.Sprint(status, " X")
+			if w.respond != nil {
+				head = w.respond(r)
+			}
 			w.mu.Unlock()
-			fmt.Fprintf(far, "HTTP/1.1 %d X\r\nContent-Length: 0\r\n\r\n", status)
+			fmt.Fprintf(far, "HTTP/1.1 %s\r\nContent-Length: 0\r\n\r\n", head)
 		}
 	}()
 	return near, nil

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/httpcheck"
@@ -41,9 +42,9 @@ type monitor struct {
 	stop         context.CancelFunc
 	checked      chan struct{} // closed after the first check
 	presences    presences
-	dial         dialFunc // used only by run
-	fallbackPage string   // describes the page that the store has for a missing object; used only by run
-	lacksObjects bool     // the last result of checkObjects; used only by run
+	dial         dialFunc     // used only by run
+	fallbackPage atomic.Value // describePage of the store's response for a missing object
+	lacksObjects bool         // the last result of checkObjects; used only by run
 
 	mu      sync.Mutex
 	trouble error // nil while the store is healthy
@@ -100,9 +101,10 @@ func (m *monitor) run(ctx context.Context, dial dialFunc) {
 
 func (m *monitor) checkOnce(ctx context.Context) error {
 	check := m.check
-	m.fallbackPage, check.Dial = "", m.dial
+	check.Dial = m.dial
+	check.Header = http.Header{"Accept-Encoding": {"identity"}} // A compressed page would differ from that of a HEAD.
 	check.Inspect = func(resp *http.Response) error {
-		m.fallbackPage = describePage(resp)
+		m.fallbackPage.Store(describePage(resp))
 		return nil
 	}
 	if err := check.Run(ctx); err != nil || m.objectURL == "" {
@@ -134,7 +136,7 @@ func (m *monitor) checkObjects(ctx context.Context) (outage bool, err error) {
 	defer cancel()
 	redirected := true
 	for i := 0; i < min(len(all), asked) && ctx.Err() == nil; i++ {
-		err = m.request(ctx, m.dial, all[i].Name, m.showsObject)
+		err = m.request(ctx, m.dial, all[i].Name, http.StatusMultipleChoices, m.showsObject)
 		switch status := httpcheck.StatusOf(err); {
 		case status == http.StatusTooManyRequests:
 			return m.lacksObjects, m.lastDoubt()
@@ -155,8 +157,13 @@ func (m *monitor) checkObjects(ctx context.Context) (outage bool, err error) {
 	return proven || IsPath(all[0].Name), fmt.Errorf("it serves none of the announced objects that were tried: %w", err)
 }
 
-// describePage returns what distinguishes a web page from others, or "" if resp is none.
+// describePage returns what distinguishes a web page or a redirect from others, or "" if resp is
+// neither. A redirect's query does not count, because it may repeat the request's path.
 func describePage(resp *http.Response) string {
+	if resp.StatusCode/100 == 3 {
+		target, _, _ := strings.Cut(resp.Header.Get("Location"), "?")
+		return target
+	}
 	if resp.StatusCode != http.StatusOK || !strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") {
 		return ""
 	}
@@ -169,17 +176,18 @@ func (m *monitor) showsObject(resp *http.Response) error {
 	switch page := describePage(resp); {
 	case resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusPartialContent:
 		return fmt.Errorf("%s responds with %s", resp.Request.URL.Redacted(), resp.Status)
-	case page != "" && page == m.fallbackPage:
+	case page != "" && page == m.fallbackPage.Load():
 		return fmt.Errorf("%s responds with the same page as a missing object", resp.Request.URL.Redacted())
 	}
 	return nil
 }
 
-// request asks the store for an object without downloading it. inspect may be nil.
-func (m *monitor) request(ctx context.Context, dial dialFunc, name string, inspect func(*http.Response) error) error {
+// request asks the store for an object without downloading it. For failure and inspect, see
+// httpcheck.Check.
+func (m *monitor) request(ctx context.Context, dial dialFunc, name string, failure int, inspect func(*http.Response) error) error {
 	check := m.check
 	check.Dial, check.Inspect = dial, inspect
-	check.URL, check.Method, check.Failure = Locator(m.objectURL, name), http.MethodHead, http.StatusMultipleChoices
+	check.URL, check.Method, check.Failure = Locator(m.objectURL, name), http.MethodHead, failure
 	err := check.Run(ctx)
 	if status := httpcheck.StatusOf(err); status == http.StatusMethodNotAllowed || status == http.StatusNotImplemented {
 		check.Method, check.Header = http.MethodGet, http.Header{"Range": {"bytes=0-0"}}

@@ -3,6 +3,7 @@ package stores
 import (
 	"context"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -84,8 +85,7 @@ func (m *monitor) askFor(group *job.Group, dial dialFunc, g idspace.ID, name str
 	}
 	p := newProbe()
 	if !group.Go(func() {
-		status := httpcheck.StatusOf(m.request(group.Context(), dial, name, nil))
-		p.failed = status == http.StatusNotFound || status == http.StatusGone
+		p.failed = m.refuses(group.Context(), dial, name)
 		close(p.done)
 		ps.mu.Lock()
 		defer ps.mu.Unlock()
@@ -97,6 +97,25 @@ func (m *monitor) askFor(group *job.Group, dial dialFunc, g idspace.ID, name str
 	ps.probes[name] = p
 	ps.inFlight++
 	return p
+}
+
+// refuses reports whether the store's response shows that it cannot deliver an object. A store that
+// has served none may treat the daemon unlike its clients, so only its 404 and 410 count.
+func (m *monitor) refuses(ctx context.Context, dial dialFunc, name string) bool {
+	var page string
+	status := httpcheck.StatusOf(m.request(ctx, dial, name, http.StatusBadRequest, func(resp *http.Response) error {
+		page = describePage(resp)
+		return nil
+	}))
+	switch status {
+	case http.StatusNotFound, http.StatusGone:
+		return true
+	case http.StatusUnauthorized, http.StatusTooManyRequests, http.StatusServiceUnavailable:
+		return false // A client may have credentials, or try again.
+	}
+	isFrontPage := strings.HasSuffix(name, "/") || strings.Contains(name, "/index.htm")
+	isFallback := page != "" && page == m.fallbackPage.Load() && !isFrontPage
+	return (status != 0 || isFallback) && m.set.samples.isProven(m.objectURL)
 }
 
 // lacks reports whether the store has answered p, which may be nil, with a definite "not here".
