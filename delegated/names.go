@@ -2,7 +2,6 @@ package delegated
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -54,10 +53,15 @@ func (n naming) parse(name string) (object, error) {
 		return object{string(p), p.GUID()}, err
 	}
 	g, err := n.hashes(name)
-	if err != nil {
-		err = fmt.Errorf("%w (a path must be relative, and begin with ./ unless the request has ?paths=true)", err)
+	return object{name, g}, withPathHint(err)
+}
+
+// withPathHint extends the error about a hash, because its name may be meant as a path.
+func withPathHint(err error) error {
+	if err == nil {
+		return nil
 	}
-	return object{name, g}, err
+	return fmt.Errorf("%w (a path must be relative, and begin with ./ unless the request has ?paths=true)", err)
 }
 
 // parseAll parses the field objects of a request.
@@ -72,10 +76,7 @@ func (n naming) parseAll(names []string) ([]object, error) {
 	return all, nil
 }
 
-var (
-	errSeveralObjects = errors.New("it has several objects")
-	errNoLineEnds     = errors.New("the list has no line ends; curl -d removes them, so send it with -T FILE or --data-binary @FILE")
-)
+var errNoLineEnds = errors.New("the list has no line ends; curl -d removes them, so send it with -T FILE or --data-binary @FILE")
 
 // skippedLines describes the lines of a list that have been skipped.
 type skippedLines struct {
@@ -84,35 +85,44 @@ type skippedLines struct {
 }
 
 // lines iterates over the objects of a list that has one per line. It refuses a whole list in one
-// line, because a replacement would withdraw all other objects. It skips and counts the paths that
-// cannot be announced, unless there are no others.
+// line, because a replacement would withdraw all other objects. It skips and counts a header row
+// and the paths that cannot be announced, unless the list has nothing else.
 func (n naming) lines(body io.Reader, sampler *stores.Sampler, skipped *skippedLines) iter.Seq2[tapestry.GUID, error] {
 	return func(yield func(tapestry.GUID, error) bool) {
 		empty := true
+		pathSize := 0 // the bytes since the start of the last path, or 0 after a hash
 		lines := bufio.NewReaderSize(input.NewReader(body), input.MaxLine)
 		for number, readErr := 1, error(nil); readErr == nil; number++ {
 			var line []byte
 			line, readErr = lines.ReadSlice('\n')
-			o, err := n.parseLine(strings.TrimSuffix(string(line), "\n"))
-			switch isOnly := number == 1 && readErr != nil; {
+			text := strings.TrimSuffix(string(line), "\n")
+			o, err := n.parseLine(text)
+			// find prints a name that has line breaks as several lines.
+			isFragment := !n.isPath(text) && (err != nil || o.name == "") && !strings.HasPrefix(text, "/")
+			continues := isFragment && pathSize > 0 && pathSize < stores.MaxPath
+			if !continues {
+				pathSize = 0
+			}
+			if continues || stores.IsPath(text) {
+				pathSize += len(line)
+			}
+			switch isOnly := number == 1 && readErr != nil && strings.TrimSpace(text) != ""; {
 			case readErr != nil && readErr != io.EOF && readErr != bufio.ErrBufferFull:
 				err = readErr
-			case bytes.IndexByte(line, 0) >= 0:
+			case strings.ContainsRune(text, 0):
 				err = errors.New("it has a zero byte; want UTF-8 with one object per line, as find prints without -print0")
-			case isOnly && (readErr == bufio.ErrBufferFull || n.mayBeJoined(string(line))):
+			case isOnly && err != nil:
+				err = fmt.Errorf("%w; %w", errNoLineEnds, err)
+			case isOnly && (readErr == bufio.ErrBufferFull || o.name == "" || n.isPath(o.name) || joinedHash.MatchString(text)):
 				err = errNoLineEnds
 			case readErr == bufio.ErrBufferFull:
 				err = fmt.Errorf("it is longer than %d bytes", input.MaxLine)
-			case number == 1 && !n.isPath(o.name) && joinedHash.Match(line) && isAtEnd(lines):
-				err = fmt.Errorf("%w; want one object per line", errSeveralObjects)
-			case isOnly && err != nil:
-				err = fmt.Errorf("%w; %w", errNoLineEnds, err)
-			case errors.Is(err, stores.ErrOddPath):
+			case number == 1 && !n.isPath(o.name) && joinedHash.MatchString(text) && isAtEnd(lines):
+				err = errors.New("it has several objects; want one object per line")
+			case errors.Is(err, stores.ErrOddPath), err != nil && (continues || (empty && skipped.Skipped == 0 && input.IsHeading(text))):
 				skipped.Skipped++
 				skipped.FirstSkipped = cmp.Or(skipped.FirstSkipped, fmt.Sprintf("line %d: %v", number, err))
 				continue
-			case err != nil:
-				err = fmt.Errorf("%w; want one object per line", err)
 			}
 			if err != nil {
 				yield(tapestry.GUID{}, fmt.Errorf("%w: line %d: %w", errRequest, number, err))
@@ -137,35 +147,27 @@ func isAtEnd(r *bufio.Reader) bool {
 	return err != nil
 }
 
-// joinedHash matches a hash that has been appended to a comment, and has a comment of its own.
-var joinedHash = regexp.MustCompile(`\S[ \t].*[\w+/=]{40}[ \t]+\S`)
+// joinedHash matches a line in which a hash has been appended to a comment, or to a column if the
+// hash has a column of its own.
+var joinedHash = regexp.MustCompile(`#.*` + hashLike + `|\S[ \t,;|"].*` + hashLike + `[ \t,;|"]+\S`)
 
-// mayBeJoined reports whether line may be several lines whose ends have been removed.
-func (n naming) mayBeJoined(line string) bool {
-	return line != "" && (n.isPath(line) || joinedHash.MatchString(line))
-}
+// hashLike matches the end of a hash in hex, of a CID, or of a SHA-256 in base64.
+const hashLike = `([[:xdigit:]]{40}|[[:alnum:]]{46}|sha256-[\w+/=-]{43,44})`
 
 // parseLine returns the object of a line, or the zero value if it has none. A path takes the whole
-// line. A hash may be followed by a comment: sha256sum puts two characters before a file's name.
+// line.
 func (n naming) parseLine(line string) (object, error) {
 	trimmed := strings.TrimLeft(line, " \t\\")
 	switch {
 	case trimmed == "" || line == ".": // find prints its starting point.
 		return object{}, nil
 	case n.isPath(line) && strings.Contains(line, " "+stores.PathPrefix):
-		return object{}, errSeveralObjects
+		return object{}, fmt.Errorf("%w %s may be several; want one object per line", stores.ErrOddPath, input.Excerpt(line))
 	case n.isPath(line):
 		return n.parse(line)
-	}
-	end := strings.IndexAny(trimmed, " \t")
-	if end < 0 || stores.IsPath(trimmed) {
+	case stores.IsPath(trimmed):
 		return n.parse(trimmed)
 	}
-	second, _, _ := strings.Cut(trimmed[end+1:], trimmed[end:end+1])
-	if second != "" && second[0] != '*' {
-		if _, err := n.hashes(second); err == nil {
-			return object{}, errSeveralObjects
-		}
-	}
-	return n.parse(trimmed[:end])
+	g, name, err := input.ListedObject(line, n.hashes)
+	return object{name, g}, withPathHint(err)
 }

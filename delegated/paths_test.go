@@ -68,6 +68,33 @@ func TestListWithoutLineEndsChangesNothing(t *testing.T) {
 	})
 }
 
+func TestListFormsOfTools(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, all := newStoreWorld(t, 1, 1), hashes(0, 2)
+		w.register(0, "a")
+		put := func(status int, list string) string {
+			t.Helper()
+			return w.call(0, status, "PUT", storesPath+"a/objects", strings.NewReplacer("H0", all[0], "H1", all[1]).Replace(list))
+		}
+		for _, list := range []string{
+			"SHA256 (a) = H0\nSHA256 (b) = H1\n", "# sums\nH0  a\nH1  caf\xe9\n", "H0\n# a comment\nH1\n", "hash,size\nH0,1\nH1,2\n",
+			"H0,1\nH1,2\n", "\"H0\",\"a\"\n\"H1\",\"b\"\n", "# paths\n./a\n./b\n", "./a\n./b\nc\n\nd\n", "./a\rc\n./b\n", "./a\n./c ./d\n./b\n",
+		} {
+			if got := put(http.StatusOK, list); !strings.Contains(got, `"objects":2`) {
+				t.Errorf("%q: %s", list, got)
+			}
+			put(http.StatusBadRequest, strings.NewReplacer("\n", "", "\r", "").Replace(list)) // as by curl -d
+		}
+		for _, list := range []string{"key not found\n", "./a\nH0\nb\n", "./a\n" + strings.Repeat("b\n", stores.MaxPath/2)} {
+			put(http.StatusBadRequest, list)
+		}
+		put(http.StatusOK, "./a\n"+strings.Repeat("b\n", stores.MaxPath/2-2))
+		put(http.StatusOK, "H0  "+strings.Repeat("directory/", 8)+"week 1.csv\n")
+		put(http.StatusOK, "SHA256 (H0) = H0")
+	})
+}
+
 // Three stores are near the first node, and one is far.
 func TestRedirectsGoToTheNearestStoresThatWork(t *testing.T) {
 	t.Parallel()

@@ -22,6 +22,7 @@ type Line struct {
 	File   string
 	Number int
 	Text   string // the line without its comment, after Clean
+	Raw    string // the whole line, unless it is too long or is no text
 }
 
 // Wrap adds the file and the line number to err.
@@ -40,6 +41,9 @@ func Lines(file string, r io.Reader) iter.Seq2[Line, error] {
 			why := checkLine(text)
 			if why == nil && entry.Text != "" && long {
 				why = lineError(fmt.Sprintf("the line is longer than %d KiB: want one entry in each line", MaxLine>>10))
+			}
+			if why == nil && !long {
+				entry.Raw = text
 			}
 			if why != nil {
 				entry.Text = Excerpt(entry.Text)

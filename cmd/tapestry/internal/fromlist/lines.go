@@ -1,6 +1,7 @@
 package fromlist
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -42,7 +43,7 @@ func newLineReader(in io.Reader, err io.Writer, source string, chunkSize int) *l
 	lines := make(chan line, chunkSize)
 	go func() {
 		defer close(lines)
-		for l, err := range input.Lines(source, newChecksumReader(in)) {
+		for l, err := range input.Lines(source, in) {
 			lines <- line{l, err}
 		}
 	}()
@@ -117,13 +118,14 @@ func (r *lineReader) parse(guids []tapestry.GUID, l line) []tapestry.GUID {
 	first := !r.begun
 	r.begun = true
 	g, err := tapestry.GUID{}, errors.Unwrap(l.err) // drop the line number, which is printed below
-	if err == nil {
-		g, err = parseEntry(l.Text)
+	var name string
+	if err == nil || l.Raw != "" { // The name of a file need not be UTF-8.
+		g, name, err = input.ListedObject(cmp.Or(l.Raw, l.Text), tapestry.ParseGUID)
 	}
 	switch {
-	case err == nil:
+	case err == nil && name != "":
 		return append(guids, g)
-	case first && isHeading(l.Text):
+	case err == nil, first && input.IsHeading(l.Text):
 		return guids
 	}
 	r.invalid++
