@@ -187,7 +187,8 @@ func WithTrustedMembers() Option {
 
 // WithZone labels the node with its location, from the widest component to the narrowest, such as
 // "eu/frankfurt/rack7". The label has up to 128 bytes, and is part of the node's signed record.
-// Lookups can select servers by zone with [Prefer] and [LocalOnly]. The default is no label.
+// Lookups can select servers by zone with [Prefer] and [LocalOnly], which ignore letter case and
+// slashes at either end. The default is no label.
 func WithZone(label string) Option {
 	return func(s *settings) error {
 		if len(label) > wire.MaxZone {

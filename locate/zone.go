@@ -1,6 +1,6 @@
 package locate
 
-import "strings"
+import "github.com/tapestry-dolr/tapestry/locate/replicas"
 
 // zone is a requester's preferred location for servers: a path of labels from the widest area to
 // the narrowest, such as "eu/frankfurt/rack7".
@@ -12,12 +12,6 @@ type zone struct {
 // match returns the number of leading labels that the server's zone shares with z. ok is false if z
 // excludes the server.
 func (z zone) match(server string) (shared int, ok bool) {
-	if z.label == "" {
-		return 0, true
-	}
-	wanted, has := strings.Split(z.label, "/"), strings.Split(server, "/")
-	for shared < min(len(wanted), len(has)) && wanted[shared] == has[shared] {
-		shared++
-	}
-	return shared, !z.only || shared == len(wanted)
+	shared, within := replicas.ZoneMatch(z.label, server)
+	return shared, within || !z.only
 }

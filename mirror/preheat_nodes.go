@@ -83,6 +83,7 @@ func (m *Mirror) Preheat(ctx context.Context, q PreheatRequest, authorization st
 type preheatPoller struct {
 	node    *tapestry.Node
 	message []byte
+	direct  []byte // message without the zone, for the nodes that have been selected already
 	nodes   []*polledNode
 	byID    map[tapestry.ID]*polledNode
 }
@@ -95,9 +96,10 @@ type polledNode struct {
 // newPreheatPoller lists the nodes that q selects.
 func (m *Mirror) newPreheatPoller(ctx context.Context, q PreheatRequest) (p *preheatPoller, missing []tapestry.Missing, err error) {
 	p = &preheatPoller{node: m.cfg.Node, byID: map[tapestry.ID]*polledNode{}}
-	if p.message, err = json.Marshal(preheatMessage{rand.Text(), q}); err != nil {
-		return nil, nil, err
-	}
+	msg := preheatMessage{rand.Text(), q}
+	p.message, _ = json.Marshal(msg) // Its types cannot fail.
+	msg.Zone = ""
+	p.direct, _ = json.Marshal(msg)
 	if len(p.message) > maxPreheatMessage {
 		return nil, nil, fmt.Errorf("%w: the request is longer than %d bytes", tapestry.ErrOption, maxPreheatMessage)
 	}
@@ -181,7 +183,7 @@ func (p *preheatPoller) gather(ctx context.Context) []PreheatResult {
 
 // query sends the request to one node.
 func (p *preheatPoller) query(ctx context.Context, id tapestry.ID) (r PreheatResult, err error) {
-	d, err := p.node.RouteToNode(ctx, id, preheatApp, p.message, tapestry.Exactly)
+	d, err := p.node.RouteToNode(ctx, id, preheatApp, p.direct, tapestry.Exactly)
 	if errors.Is(err, tapestry.ErrNoHandler) {
 		return p.classify(ctx, id)
 	}

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/locate/replicas"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/preheat"
 )
@@ -136,8 +137,8 @@ func (s *preheatServer) Deliver(_ context.Context, in tapestry.Message) ([]byte,
 
 // inZone reports whether zone is area or lies below it. The empty area contains all zones.
 func inZone(zone, area string) bool {
-	area = strings.Trim(area, "/")
-	return area == "" || strings.HasPrefix(strings.Trim(zone, "/")+"/", area+"/")
+	_, within := replicas.ZoneMatch(area, zone)
+	return within
 }
 
 // poll returns the state of a job, and starts it if it is new and there is capacity.

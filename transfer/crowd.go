@@ -10,6 +10,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
@@ -100,7 +101,7 @@ func (p place) distance(q place) time.Duration {
 			d = min(d, rtt+other)
 		}
 	}
-	if p.Zone != q.Zone && p.Zone != "" && q.Zone != "" {
+	if !strings.EqualFold(strings.Trim(p.Zone, "/"), strings.Trim(q.Zone, "/")) && p.Zone != "" && q.Zone != "" {
 		d += 2 * policy.NearSlack
 	}
 	return d

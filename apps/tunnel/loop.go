@@ -20,7 +20,7 @@ import (
 func checkLoops(all Settings, self service.Addr, zone string) error {
 	ports := map[uint16][]ConnectSpec{}
 	for _, c := range all.Connect {
-		if number, _ := portOf(c.Listen); c.trusts(self) && inZone(zone, c.LocalOnly) {
+		if number, _ := portOf(c.Listen); c.admits(service.Replica{Addr: self, Zone: zone}) {
 			ports[number] = append(ports[number], c)
 		}
 	}
@@ -39,11 +39,6 @@ func checkLoops(all Settings, self service.Addr, zone string) error {
 		}
 	}
 	return nil
-}
-
-// inZone reports whether own is a zone or below it. The empty zone contains all.
-func inZone(own, zone string) bool {
-	return zone == "" || strings.HasPrefix(own+"/", zone+"/")
 }
 
 func hasPath(edges map[string][]string, from, to string) bool {

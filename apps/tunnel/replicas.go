@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tapestry-dolr/tapestry/locate/replicas"
 	"github.com/tapestry-dolr/tapestry/service"
 )
 
@@ -40,7 +41,7 @@ func (f *Forwarder) Replicas(ctx context.Context, name string) ([]service.Replic
 
 // admits reports whether the options of s let connections go to r.
 func (s ConnectSpec) admits(r service.Replica) bool {
-	inZone := s.LocalOnly == "" || r.Zone == s.LocalOnly || strings.HasPrefix(r.Zone, s.LocalOnly+"/")
+	_, inZone := replicas.ZoneMatch(s.LocalOnly, r.Zone)
 	return inZone && s.trusts(r.Addr)
 }
 

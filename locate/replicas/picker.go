@@ -259,8 +259,9 @@ func Healthy[R Replica](all []R, now time.Time) []R {
 }
 
 // ZoneMatch returns the number of leading components that zone shares with the label want, and
-// whether zone lies within want.
+// whether zone lies within want. It ignores letter case, and slashes at either end.
 func ZoneMatch(want, zone string) (match int, within bool) {
+	want, zone = strings.Trim(want, "/"), strings.Trim(zone, "/")
 	if want == "" {
 		return 0, true
 	}
@@ -269,7 +270,7 @@ func ZoneMatch(want, zone string) (match int, within bool) {
 		var wantsMore, hasMore bool
 		a, want, wantsMore = strings.Cut(want, "/")
 		b, zone, hasMore = strings.Cut(zone, "/")
-		if a != b {
+		if !strings.EqualFold(a, b) {
 			return match, false
 		}
 		match++

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -81,7 +82,7 @@ func (c *Claims) Deliver(_ context.Context, in tapestry.Message) ([]byte, error)
 	}
 	q.By = trimAddrs(q.By)
 	if q.Queue {
-		return json.Marshal(c.queues.join(queueKey{in.Key, q.Zone}, q.By))
+		return json.Marshal(c.queues.join(queueKey{in.Key, strings.ToLower(strings.Trim(q.Zone, "/"))}, q.By))
 	}
 	return json.Marshal(c.take(in.Key, q))
 }
