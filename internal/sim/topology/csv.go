@@ -22,6 +22,7 @@ type Table struct {
 	separator rune
 	quoted    bool     // each line is enclosed in quotes as a whole
 	firstLine int      // line number of the header, or of the first row if there is no header
+	above     []string // cells of the row before firstLine
 	columns   []string // names of the requested columns
 	indexes   []int    // index of each requested column in the file
 	decimal   byte     // decimal mark, '.' or ','; 0 if the numbers are ambiguous
@@ -78,6 +79,7 @@ func (t *Table) findStart() error {
 		for _, separator := range separators {
 			t.separator, t.quoted = separator, quoted
 			seen := 0
+			t.above = nil
 			for record, err := range t.records() {
 				seen++
 				if err != nil || seen > maxTitleLines {
@@ -87,6 +89,7 @@ func (t *Table) findStart() error {
 					t.firstLine = record.Line
 					return err
 				}
+				t.above = slices.Clone(record.Cells)
 			}
 		}
 	}

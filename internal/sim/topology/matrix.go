@@ -18,12 +18,13 @@ type Matrix struct {
 	rtt   []int32 // in µs, row by row; 0 on the diagonal
 }
 
-// LoadMatrix reads N lines with N round trips in ms. The row is the source. The diagonal is 0 or
-// empty.
+// LoadMatrix reads N lines with N round trips in ms. The row is the source. The diagonal is
+// ignored.
 //
 // An empty field means that the pair was not measured in this direction: the other direction is
 // used instead. If that is missing too, LoadMatrix refuses the file, because it must not invent a
-// delay. Names or numbers of hosts above the columns and before the rows are ignored.
+// delay. Hosts may have names or numbers above the columns and before the rows. If rows and columns
+// have names in common, they are paired by name, and otherwise by position.
 func LoadMatrix(path string) (*Matrix, error) {
 	t, err := readTable(path, "latency matrix")
 	if err != nil {
@@ -33,7 +34,10 @@ func LoadMatrix(path string) (*Matrix, error) {
 	if err != nil {
 		return nil, err
 	}
-	g.trim()
+	if err := g.sortRows(t.above); err != nil {
+		return nil, err
+	}
+	g.trim(t.above != nil)
 	return g.matrix()
 }
 
@@ -48,7 +52,8 @@ type grid struct {
 // gridRow is one row of RTTs in µs, with its position in the file for error messages.
 type gridRow struct {
 	at     Row
-	before int // number of leading fields that were skipped
+	name   string // the label as columnName returns it, if the grid is named
+	before int    // number of leading fields that were skipped
 	rtt    []int32
 }
 
@@ -73,7 +78,7 @@ func readGrid(t *Table) (*grid, error) {
 		r := gridRow{at: row}
 		r.at.Cells = nil // the reader reuses the slice for the next row
 		if g.named && len(row.Cells) > 1 {
-			r.before = 1
+			r.before, r.name = 1, columnName(row.Cells[0])
 		}
 		r.rtt = make([]int32, 0, len(row.Cells)-r.before)
 		for i := r.before; i < len(row.Cells); i++ {
@@ -92,9 +97,39 @@ func readGrid(t *Table) (*grid, error) {
 	return g, nil
 }
 
+// sortRows puts the rows in the order of the columns' labels, if any of those names a row.
+func (g *grid) sortRows(labels []string) error {
+	rest := g.rows
+	rowOf := func(label string) int {
+		name := columnName(label)
+		return slices.IndexFunc(rest, func(r gridRow) bool { return r.name == name && name != "" })
+	}
+	if !slices.ContainsFunc(labels, func(l string) bool { return rowOf(l) >= 0 }) || len(labels) < len(rest[0].rtt) {
+		return nil
+	}
+	if len(labels) > len(rest[0].rtt) || rowOf(labels[0]) < 0 { // It is above the names of the rows.
+		labels = labels[1:]
+	}
+	var sorted []gridRow
+	rest = slices.Clone(rest)
+	for i, label := range labels {
+		if at := rowOf(label); at >= 0 {
+			sorted = append(sorted, rest[at])
+			rest = slices.Delete(rest, at, at+1)
+		} else if measured(g.column(i)) {
+			return g.end.Errorf("the column %q has no row of that name: delete it, or add the row", label)
+		}
+	}
+	if i := slices.IndexFunc(rest, func(r gridRow) bool { return measured(r.rtt) }); i >= 0 {
+		return rest[i].at.Errorf("the row %q has no column of that name: delete it, or add the column", rest[i].name)
+	}
+	g.rows = sorted
+	return nil
+}
+
 // trim removes the host numbers and the empty rows and columns that spreadsheets and other tools
 // add around a matrix.
-func (g *grid) trim() {
+func (g *grid) trim(hasHeader bool) {
 	if len(g.rows) > 3 && g.corner && countsUp(g.rows[0].rtt[1:]) && countsUp(g.column(0)[1:]) {
 		g.rows = g.rows[1:]
 		g.cutFirst()
@@ -106,14 +141,8 @@ func (g *grid) trim() {
 		return
 	}
 	if width := len(g.rows[0].rtt); len(g.rows) > width {
-		var kept []gridRow
-		for _, r := range g.rows {
-			if measured(r.rtt) {
-				kept = append(kept, r)
-			}
-		}
-		g.rows = kept
-	} else if width == len(g.rows)+1 && countsUp(g.column(0)) && g.zeros(1) {
+		g.rows = slices.DeleteFunc(g.rows, func(r gridRow) bool { return !measured(r.rtt) })
+	} else if width == len(g.rows)+1 && countsUp(g.column(0)) && (hasHeader || g.zeros(1)) {
 		g.cutFirst()
 	}
 	for i, r := range g.rows {
@@ -185,8 +214,6 @@ func (g *grid) matrix() (*Matrix, error) {
 	for a, r := range g.rows {
 		for b, v := range r.rtt {
 			switch back := g.rows[b].rtt[a]; {
-			case a == b && v > 0:
-				return nil, r.at.Errorf("field %d is \"%g\", want 0 on the diagonal", r.field(b), float64(v)/1000)
 			case a == b:
 				v = 0
 			case v == missing && back == missing:
