@@ -44,11 +44,7 @@ func (s *Service) Reachable(ctx context.Context, urls []string, rtt time.Duratio
 		attempts[i] = s.tryPort(storeURL)
 	}
 	for i, r := range attempts {
-		failed := false
-		if r != nil {
-			failed = r.hasFailed(ctx, 2*rtt+reachSlack)
-		}
-		if !failed {
+		if r == nil || !r.hasFailed(ctx, 2*rtt+reachSlack) {
 			reachable = append(reachable, urls[i])
 		}
 	}

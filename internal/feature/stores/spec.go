@@ -1,6 +1,7 @@
 package stores
 
 import (
+	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -39,9 +40,7 @@ type Spec struct {
 }
 
 func (s Spec) withDefaults() Spec {
-	if s.App == "" {
-		s.App = publisher.ProvidersApp
-	}
+	s.App = cmp.Or(s.App, publisher.ProvidersApp)
 	return s
 }
 

@@ -31,7 +31,8 @@ func (s *sender) run() error {
 		stopped = s.lastErr // nothing has succeeded, so a retry would only delay the error
 	}
 	for ; len(s.retries) > 0 && stopped == nil; s.retries = s.retries[1:] {
-		stopped = s.retryChunk(s.retries[0])
+		reply, err := s.do(s.retries[0])
+		stopped = s.record(s.retries[0], reply, err)
 	}
 	if stopped == nil {
 		return readErr
@@ -53,12 +54,6 @@ func (s *sender) sendChunk(guids []tapestry.GUID) error {
 		return nil
 	}
 	s.lastErr = nil
-	return s.record(guids, reply, err)
-}
-
-// retryChunk sends a chunk for the second and last time.
-func (s *sender) retryChunk(guids []tapestry.GUID) error {
-	reply, err := s.do(guids)
 	return s.record(guids, reply, err)
 }
 
