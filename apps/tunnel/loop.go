@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/base/socket"
 	"github.com/tapestry-dolr/tapestry/service"
 )
 
@@ -19,7 +20,7 @@ import (
 func checkLoops(all Settings, self service.Addr, zone string) error {
 	ports := map[uint16][]ConnectSpec{}
 	for _, c := range all.Connect {
-		if number, _ := portOf(c.Listen); c.trusts(self) && inZone(zone, c.LocalOnly) {
+		if number, _ := portOf(c.Listen); c.admits(service.Replica{Addr: self, Zone: zone}) {
 			ports[number] = append(ports[number], c)
 		}
 	}
@@ -38,11 +39,6 @@ func checkLoops(all Settings, self service.Addr, zone string) error {
 		}
 	}
 	return nil
-}
-
-// inZone reports whether own is a zone or below it. The empty zone contains all.
-func inZone(own, zone string) bool {
-	return zone == "" || strings.HasPrefix(own+"/", zone+"/")
 }
 
 func hasPath(edges map[string][]string, from, to string) bool {
@@ -83,22 +79,22 @@ func (f *Forwarder) dialBackend(ctx context.Context, address string) (net.Conn, 
 	if err != nil {
 		return nil, fmt.Errorf("%s is this daemon's own port for connect: %w", address, err)
 	}
-	return guardedDuplex{c.(duplex), p.tunnels.guard(c, func() { reset(c) })}, nil
+	return guardedDuplex{c.(socket.Duplex), p.tunnels.guard(c, func() { socket.Reset(c) })}, nil
 }
 
 // A guardedDuplex ends its guard when it is closed.
 type guardedDuplex struct {
-	duplex
+	socket.Duplex
 	stop func()
 }
 
 func (c guardedDuplex) Close() error {
 	c.stop()
-	return c.duplex.Close()
+	return c.Duplex.Close()
 }
 
 func (c guardedDuplex) Reset() error {
-	reset(c.duplex)
+	socket.Reset(c.Duplex)
 	return nil
 }
 
