@@ -298,10 +298,12 @@ func (pl *Placer) OnListing(e env.Env, from idspace.ID, m *wire.Listing) {
 		wanted.Prints = pl.onPointerListing(e, b, m)
 	}
 	full := pl.full.has(e, branchOf(from, sv.ID, m.Copy))
-	switch until, ok := pl.servers.acceptToken(e, sv, m.Pulse, lease.MaxHashesUnsigned); {
-	case len(wanted.Prints) > 0 && !full:
+	if len(wanted.Prints) > 0 && !full {
 		e.Send(from, wanted)
-	case ok && b != nil && b.Len() > 0:
+	}
+	// The listed pointers that are here must stay even if the missing ones are never stored. A
+	// tombstone without space is one of those, and it does not make the branch full.
+	if until, ok := pl.servers.acceptToken(e, sv, m.Pulse, lease.MaxHashesUnsigned); ok && b != nil && b.Len() > 0 {
 		pl.store.Branches.ExtendDeadline(b, until)
 	}
 	pl.flush(e)

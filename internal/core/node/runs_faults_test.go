@@ -108,6 +108,7 @@ func TestOverlappingCallsRegressions(t *testing.T) {
 		208871959, // and at a holder.
 		208871747, // Full roots refuse an object of a batch.
 		208871894, // A full node gains capacity after four minutes.
+		731000081, // Holders have no space for some tombstones, so their digests never match.
 	), overlapCalls)
 }
 
