@@ -7,6 +7,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/mono"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
@@ -24,6 +25,8 @@ type indirectProbe struct {
 	reachedBy idspace.ID   // a helper that reached the peer; zero if none has
 	searches  bool         // all neighbors are helpers; see startHubSearch
 	left      bool         // the helper that a probe has named has seen the peer leave
+	deadline  mono.Time    // when the replies are overdue; see awaitHelpers
+	awaited   bool         // the series waits only for the replies
 }
 
 // probeIndirectly asks some neighbors to probe the unresponsive peer id on this node's behalf. It
@@ -57,6 +60,9 @@ func (m *Monitor) probeIndirectly(e env.Env, id idspace.ID, w *watch) {
 	d.indirectProbe = indirectProbe{seq: e.Rand().Uint64() | 1, pending: helpers, searches: searches}
 	m.indirectTargets[d.indirectProbe.seq] = id
 	for _, h := range helpers {
+		// A helper's way to id is at most as long as the detour through this node.
+		rtt, _ := m.links.SmoothedRTT(h)
+		d.deadline = max(d.deadline, e.Now().Add(m.probeTimeout(h)+rtt+m.beaconTimeout(id, w)))
 		e.Send(h, &wire.IndirectProbe{Seq: d.indirectProbe.seq, Target: id[:]})
 	}
 }
@@ -119,20 +125,36 @@ func (m *Monitor) helpers(id idspace.ID, all bool) (ids []idspace.ID) {
 // helperTimeout returns the time to add to a beacon's timeout while indirect probes are pending, to
 // allow for their extra hop. It returns 0 for a candidate for the routing tables, whose timeout is
 // already long.
-func (m *Monitor) helperTimeout(w *watch) time.Duration {
+func (m *Monitor) helperTimeout(w *watch) (longest time.Duration) {
 	if w.evidence == nil || len(w.probes) > 0 {
 		return 0
 	}
-	return m.answerTimeout(w.evidence.indirectProbe.pending)
-}
-
-// answerTimeout returns the longest response timeout among the given helpers.
-func (m *Monitor) answerTimeout(helpers []idspace.ID) (longest time.Duration) {
-	for _, h := range helpers {
+	for _, h := range w.evidence.pending {
 		longest = max(longest, m.probeTimeout(h))
 	}
 	return longest
 }
+
+// awaitHelpers prolongs a series whose last beacon has failed, and reports true, if a helper may
+// yet reach the peer. The helpers need the same time however soon this node's own dial fails.
+func (w *watch) awaitHelpers(e env.Env) bool {
+	d := w.evidence
+	if d == nil || w.isReached() || len(d.pending) == 0 || d.deadline <= e.Now() {
+		return false
+	}
+	w.setTimeout(e, d.deadline.Sub(e.Now()))
+	d.awaited = true
+	return true
+}
+
+// An overdueProbe is an indirect probe whose target was declared dead before all helpers replied.
+type overdueProbe struct {
+	seq    uint64
+	target idspace.ID
+}
+
+// maxOverdue is the number of those whose replies are still accepted.
+const maxOverdue = 64
 
 // giveUp stops probing peer id, which has responded to no beacon. It posts Down with the reason
 // CutOff if an indirect probe reached the peer, and with the reason Dead otherwise.
@@ -142,6 +164,9 @@ func (m *Monitor) giveUp(e env.Env, id idspace.ID, w *watch) {
 		m.down(e, id, env.Down{Why: env.CutOff, By: w.evidence.reachedBy})
 		return
 	}
+	if d := w.evidence; d != nil && len(d.pending) > 0 {
+		m.overdue = append(slices.Delete(m.overdue, 0, max(len(m.overdue)+1-maxOverdue, 0)), overdueProbe{d.seq, id})
+	}
 	m.down(e, id, env.Down{Why: env.Dead})
 }
 
@@ -149,7 +174,8 @@ func (m *Monitor) giveUp(e env.Env, id idspace.ID, w *watch) {
 func (m *Monitor) OnIndirectAck(e env.Env, from idspace.ID, a *wire.IndirectAck) {
 	id, open := m.indirectTargets[a.Seq]
 	if !open {
-		return // this node has already stopped probing the peer
+		m.onOverdueAck(e, from, a)
+		return
 	}
 	w := m.watches.Find(id)
 	d := w.evidence
@@ -167,8 +193,25 @@ func (m *Monitor) OnIndirectAck(e env.Env, from idspace.ID, a *wire.IndirectAck)
 		awaitsHub := slices.Contains(d.pending, m.hub) || (d.searches && len(d.pending) > 0)
 		if !w.isReached() && !awaitsHub && m.mayGiveUp(e, id, w) {
 			m.giveUp(e, id, w)
+			return
 		}
 	}
+	if d.awaited && (w.isReached() || len(d.pending) == 0) {
+		w.setTimeout(e, 0)
+	}
+}
+
+// onOverdueAck revokes a death if a helper has reached the peer after all. No timeout can rule that
+// out, because this node cannot measure the helper's link to the peer.
+func (m *Monitor) onOverdueAck(e env.Env, from idspace.ID, a *wire.IndirectAck) {
+	i := slices.IndexFunc(m.overdue, func(p overdueProbe) bool { return p.seq == a.Seq })
+	if i < 0 || a.Finding != wire.Finding_FINDING_ALIVE {
+		return
+	}
+	id := m.overdue[i].target
+	m.overdue, m.hub = slices.Delete(m.overdue, i, i+1), from
+	m.links.RefuteDeath(id)
+	e.Post(&env.Verdict{Peer: id, For: env.Heartbeat, By: from})
 }
 
 func (m *Monitor) endIndirectProbe(d *evidence) {

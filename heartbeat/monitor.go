@@ -40,6 +40,7 @@ type Monitor struct {
 	failures        failures
 	reported        reported
 	indirectTargets map[uint64]idspace.ID // target of each indirect probe in flight, by sequence number
+	overdue         []overdueProbe        // the latest, oldest first
 	hub             idspace.ID            // the last helper that has reached a peer that this node cannot
 	searchedOnce    bool
 	searchPause     time.Duration

@@ -189,13 +189,10 @@ func (m *Monitor) OnUnreachable(e env.Env, x *env.Unreachable) {
 		return
 	}
 	m.suspect(e, x.Peer)
-	switch {
-	case w.tries < m.seriesLength(x.Peer, w):
+	if w.tries < m.seriesLength(x.Peer, w) {
 		w.setTimeout(e, m.cfg.ProbeSpacing)
-	case w.isReached() || w.evidence == nil || len(w.evidence.indirectProbe.pending) == 0:
+	} else if !w.awaitHelpers(e) {
 		m.giveUp(e, x.Peer, w)
-	default:
-		w.setTimeout(e, m.answerTimeout(w.evidence.indirectProbe.pending))
 	}
 }
 

@@ -88,6 +88,9 @@ func (m *Monitor) sendBeacon(e env.Env, id idspace.ID, w *watch) {
 
 // setTimeout sets the time after which the latest beacon counts as unanswered.
 func (w *watch) setTimeout(e env.Env, timeout time.Duration) {
+	if w.evidence != nil {
+		w.evidence.awaited = false
+	}
 	w.timeoutDue = e.Now().Add(timeout)
 	e.SetTimer(beaconTimer(w.id), timeout)
 }
@@ -176,7 +179,9 @@ func (m *Monitor) onBeaconTimeout(e env.Env, id idspace.ID) {
 		return
 	}
 	if m.mayGiveUp(e, id, w) {
-		m.giveUp(e, id, w)
+		if !w.awaitHelpers(e) {
+			m.giveUp(e, id, w)
+		}
 		return
 	}
 	if w.tries == m.seriesLength(id, w)-1 {

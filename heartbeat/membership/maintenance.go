@@ -95,12 +95,17 @@ func (m *Member) admit(e env.Env, v *env.Verdict) {
 
 // OnMet handles a probe result that this package was not waiting for: another state machine
 // requested the probe, or the response came late. If a node that was considered dead or unreachable
-// has responded, it may enter the tables again.
+// has responded, it may enter the tables again. If only a neighbor has reached it, it is not dead.
 func (m *Member) OnMet(e env.Env, v *env.Verdict) {
 	p := m.known.find(v.Peer)
-	if v.Alive && p != nil && (p.gone || m.unreachable.has(v.Peer)) {
+	switch {
+	case p == nil || (!p.gone && !m.unreachable.has(v.Peer)):
+	case v.Alive:
 		m.known.ignoreUntil(v.Peer, 0)
 		m.candidates.consider(e, v.Peer)
+	case v.For == env.Heartbeat && !v.By.IsZero() && !p.left && !m.tables.Client && m.tables.Phase != surrogate.Idle:
+		m.unreachable.add(e, v.Peer, v.By)
+		m.candidates.recheckDead(e)
 	}
 }
 
