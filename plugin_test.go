@@ -396,7 +396,8 @@ func TestPeersWithoutTheSecretSpoilNoMiss(t *testing.T) {
 				var strangers []host.Host
 				for _, open := range routingOverlay(t, net, 4) {
 					private := newRouting(t, net.Host(), tapestry.WithSecret(tapestry.NewSecret()))
-					strangers = append(strangers, open.Host(), private.Host())
+					lone := newRouting(t, net.Host())
+					strangers = append(strangers, lone.Host(), open.Host(), private.Host())
 				}
 				dialInTurn(t, all[0], strangers, 400*time.Millisecond)
 				pass(5 * time.Millisecond)

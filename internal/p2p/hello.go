@@ -48,6 +48,7 @@ func (n *Node) serveHello(ctx context.Context, s network.Stream, admitted bool) 
 	defer cancel()
 	s.SetWriteDeadline(time.Now().Add(2 * recovery.HelloTimeout))
 	if !admitted {
+		n.Recovery.HelloRefused(s.Conn())
 		s.Write([]byte{0})
 	} else if n.Recovery.AwaitOverlay(ctx) == nil {
 		s.Write([]byte{1})

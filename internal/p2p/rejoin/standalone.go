@@ -4,7 +4,11 @@ import (
 	"context"
 	"errors"
 
+	"github.com/libp2p/go-libp2p/core/network"
+	"golang.org/x/time/rate"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/records"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
 )
@@ -15,6 +19,15 @@ func (d *Driver) hello(id idspace.ID) {
 	if admits, err := d.cfg.Dialer.Hello(p); err == nil {
 		d.report(func(m *recovery.Machine, now mono.Time) { m.OnHelloReply(now, id, admits) })
 	}
+}
+
+// HelloRefused reports that this node does not admit the sender of a hello on c. A lone peer leaves
+// this node's own hello unanswered, which would keep this node in doubt until that times out.
+func (d *Driver) HelloRefused(c network.Conn) {
+	d.report(func(m *recovery.Machine, now mono.Time) {
+		d.met.Add(c.ID(), rate.NewLimiter(0, 0)) // The host may identify the peer only afterwards.
+		m.OnHelloReply(now, records.IDOf(c.RemotePeer()), false)
+	})
 }
 
 // AwaitOverlay waits until recovery.Machine.IsSettled holds.
