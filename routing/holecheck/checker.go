@@ -16,6 +16,9 @@ import (
 // Checker verifies that empty slots of the neighbor map (holes) are really empty, by querying other
 // nodes (witnesses). It also acts as a witness for other nodes. It is not safe for concurrent use.
 type Checker struct {
+	// RTT returns the measured RTT to a neighbor. It may be nil.
+	RTT func(idspace.ID) (time.Duration, bool)
+
 	tables  *surrogate.Tables
 	record  func(idspace.ID) *wire.SignedRecord
 	reaches func(idspace.ID) idspace.ID
@@ -187,7 +190,11 @@ func (a *Checker) query(e env.Env, q *check) {
 			Call: q.call, Hole: lo[:], Digits: uint32(q.hole.Level + 1), HopsLeft: wire.MaxWitnesses - 1,
 			Path: a.tables.Self[:],
 		})
-		e.SetTimer(q.timer(), WitnessTimeout)
+		var rtt time.Duration
+		if a.RTT != nil {
+			rtt, _ = a.RTT(to)
+		}
+		e.SetTimer(q.timer(), max(WitnessTimeout, 2*rtt))
 	}
 }
 

@@ -12,6 +12,7 @@ const (
 // The constants of docs/protocol.md §10.
 const (
 	// WitnessTimeout is the timeout for a witness's reply, including any forwarding of the query.
+	// A distant witness gets twice its RTT.
 	WitnessTimeout = 750 * time.Millisecond
 	// Witnesses is the number of witnesses that are queried, one after another, before a check
 	// gives up with an indeterminate result.

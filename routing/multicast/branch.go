@@ -327,6 +327,8 @@ func (c *Caster) branchTimeout(e env.Env, s *multicastState, b *branch) {
 	switch {
 	case b.kind == clientBranch:
 		c.clientTimeout(e, s, b)
+	case s.relaysInsertion(b):
+		c.close(e, s, b)
 	case b.to.IsZero():
 		c.assign(e, s, b)
 	case s.msg.Insertion == nil && !c.Members.Relay(b.to).IsZero():

@@ -203,7 +203,7 @@ func (c *Caster) reassignFrom(e env.Env, id idspace.ID, gone bool) {
 			}
 			abandoned := gone && b.state != done
 			unacknowledged := b.state == sent && !b.late && b.via.IsZero()
-			if b.kind != clientBranch && b.to == id && (abandoned || unacknowledged) {
+			if b.kind != clientBranch && !s.relaysInsertion(b) && b.to == id && (abandoned || unacknowledged) {
 				c.replaceNode(e, s, b, gone)
 			}
 		}

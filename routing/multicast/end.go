@@ -41,7 +41,7 @@ func (s *multicastState) waitsFor(b *branch) bool {
 // received so far.
 func (c *Caster) expire(e env.Env, s *multicastState) {
 	for _, b := range s.branches {
-		if s.waitsFor(b) {
+		if s.waitsFor(b) && !s.relaysInsertion(b) {
 			c.failBranch(s, b, "no answer in time")
 		}
 		c.close(e, s, b)

@@ -174,6 +174,7 @@ func (c *Caster) startLocal(e env.Env, s *multicastState) {
 	s.sum.Reached++
 	if m := s.msg.Insertion; m != nil {
 		e.Post(&env.Inserting{Spread: s.call, Insertion: m})
+		s.localDone = !s.via.IsZero() // see relayInsertion
 		return
 	}
 	a := s.appMessage()

@@ -105,8 +105,9 @@ func (c *Caster) canServe(s *multicastState, b *branch, id idspace.ID) bool {
 	return space.CommonPrefix(id, prefix) >= digits
 }
 
-// relayInsertion sends the insertion s to the slots whose members are all cut off. The join does
-// not wait for them: they often cannot reach the joining node either, and need seconds to find out.
+// relayInsertion sends the insertion s to the slots whose members are all cut off. The join waits
+// until they have the news, or their next multicast would omit the new member. It does not wait for
+// their probes: they often cannot reach the joining node either, and need seconds to find out.
 func (c *Caster) relayInsertion(e env.Env, s *multicastState) {
 	var served []*branch
 	isMember := func(n neighbormap.Neighbor) bool { return !s.inserts(n.ID) && !c.Tables.Map.Pinned(n.ID) }
@@ -117,8 +118,15 @@ func (c *Caster) relayInsertion(e env.Env, s *multicastState) {
 		if s.covers(level) && !hasMember && !s.inserts(id) && !b.via.IsZero() && !slices.ContainsFunc(served, b.sameSubtree) {
 			served = append(served, b)
 			c.sendBranch(e, s, b)
+			e.SetTimer(branchTimer(s, b), max(4*c.Links.Timeout(b.via), pollInterval))
 		}
 	}
+	s.branches = append(s.branches, served...)
+}
+
+// relaysInsertion reports whether b is such a branch. It is not retried, and cannot fail the join.
+func (s *multicastState) relaysInsertion(b *branch) bool {
+	return s.msg.Insertion != nil && !b.via.IsZero()
 }
 
 // noMembers is the Members of a node that knows only its neighbor map.

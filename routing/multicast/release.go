@@ -24,7 +24,8 @@ func (c *Caster) releaseJoiner(e env.Env, s *multicastState) {
 	if !s.overdue || s.released || s.ended || !s.localDone || s.postponed || s.sum.Failed > 0 {
 		return
 	}
-	if slices.ContainsFunc(s.branches, func(b *branch) bool { return s.waitsFor(b) && !c.hasOnlyBystanders(s, b) }) {
+	delaysJoin := func(b *branch) bool { return s.waitsFor(b) && (s.relaysInsertion(b) || !c.hasOnlyBystanders(s, b)) }
+	if slices.ContainsFunc(s.branches, delaysJoin) {
 		return
 	}
 	s.released = true

@@ -44,6 +44,7 @@ func (n *Node) build() (err error) {
 	n.placement.SetPublisher(n.publish)
 	n.placement.SetRunPublisher(n.publish)
 	n.holeCheck = holecheck.New(n.tables, n.membership.Record, n.membership.Reaches)
+	n.holeCheck.RTT = n.links.SmoothedRTT
 	n.router.SetGuard(n.holeCheck)
 	n.locate = locate.New(n.cfg.Locate, locate.Deps{
 		Router: n.router, Links: n.links, Store: n.store, Placement: n.placement, Directory: n.membership, Absence: n.absence,

@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"cmp"
 	"container/heap"
 	"fmt"
 	"math/rand/v2"
@@ -43,6 +44,9 @@ type net struct {
 	storm  *storm        // the message fuzzer; nil if unused
 
 	blocked func(a, b *host) bool // reports the pairs that cannot connect; may be nil
+	// If not 0, a failed dial takes dialTime, and further messages share it. Otherwise each takes 100 ms.
+	dialTime time.Duration
+	place    func(*host) // moves each new host; may be nil
 
 	private bool                    // new hosts are clients and cannot be dialed
 	sent    [wire.KindSlice + 1]int // bytes
@@ -70,6 +74,8 @@ type host struct {
 	private   bool
 	stalled   mono.Time // the host is paused until this time; its inputs wait
 	x, y      float64
+	access    time.Duration // the one-way delay of its access link
+	dialing   map[idspace.ID]bool
 	delivered int
 	busyUntil mono.Time // see net.rate
 }
@@ -166,6 +172,10 @@ func (n *net) add() *host {
 			return &env.HandlerReply{For: u.For, Ticket: u.Ticket, Payload: u.Payload}
 		},
 	}
+	h.dialing = make(map[idspace.ID]bool)
+	if n.place != nil {
+		n.place(h)
+	}
 	cfg := node.Config{Self: h.id, Network: "test", Record: h.record, Generation: 1, Lease: chain, Trace: h.trace()}
 	n.config(&cfg)
 	if h.node, err = node.New(cfg); err != nil {
@@ -181,10 +191,10 @@ func (h *host) trace() env.Trace {
 	return trace.New(h.id, func() time.Duration { return h.net.now.Sub(start) })
 }
 
-// delay is the one-way delay between two hosts: 1 to about 71 ms.
+// delay is the one-way delay between two hosts: 1 to about 71 ms, plus their access links.
 func (n *net) delay(a, b *host) time.Duration {
 	dx, dy := a.x-b.x, a.y-b.y
-	return time.Millisecond + time.Duration((dx*dx+dy*dy)*float64(35*time.Millisecond))
+	return time.Millisecond + a.access + b.access + time.Duration((dx*dx+dy*dy)*float64(35*time.Millisecond))
 }
 
 // overlay grows an overlay of size nodes, which join one after another.
@@ -204,7 +214,11 @@ func (n *net) join(h *host) {
 			break
 		}
 	}
-	o := h.do(30*time.Second, func(c env.Call) env.Local { return &env.JoinRequest{Call: c, Seeds: seeds} })
+	timeout := 30 * time.Second
+	if n.place != nil { // Up to four distant surrogates fail to reach h, and each can cost it 12 s.
+		timeout += time.Minute
+	}
+	o := h.do(timeout, func(c env.Call) env.Local { return &env.JoinRequest{Call: c, Seeds: seeds} })
 	if o.Status != env.OK {
 		n.t.Fatalf("join of %s: %v %s", h.id.Short(), o.Status, o.Error)
 	}
@@ -305,7 +319,7 @@ func (h *host) SendDial(to idspace.ID, m wire.Message, _ env.Priority) {
 		h.net.dials++
 	}
 	if other == nil || other.down || other.private || !h.reaches(other) {
-		h.net.at(100*time.Millisecond, func() { h.local(&env.Unreachable{Peer: to}) })
+		h.failDial(to)
 		return
 	}
 	h.net.at(4*h.net.delay(h, other), func() {
@@ -320,6 +334,17 @@ func (h *host) SendDial(to idspace.ID, m wire.Message, _ env.Priority) {
 			h.local(&env.LinkOpened{Peer: to, Dialed: true})
 		}
 		h.transmit(other, m)
+	})
+}
+
+func (h *host) failDial(to idspace.ID) {
+	if h.dialing[to] {
+		return
+	}
+	h.dialing[to] = h.net.dialTime > 0
+	h.net.at(cmp.Or(h.net.dialTime, 100*time.Millisecond), func() {
+		delete(h.dialing, to)
+		h.local(&env.Unreachable{Peer: to})
 	})
 }
 

@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"testing"
 	"time"
@@ -26,6 +27,23 @@ func (n *net) randomTopology(size int) func(a, b *host) bool {
 	}
 	n.t.Logf("%d hosts in %d offices", size, offices)
 	return func(a, b *host) bool { return blocked[[2]int{slices.Index(n.hosts, a), slices.Index(n.hosts, b)}] }
+}
+
+// randomDistances draws the distance of the hub and of some other hosts, up to an RTT of 600 ms
+// each, and whether dials fail at once or time out. It must precede the first host.
+func (n *net) randomDistances() {
+	draw := func() time.Duration { return time.Duration(math.Pow(300, n.rng.Float64()) * float64(time.Millisecond)) }
+	hub, others, spread := draw(), draw(), float64(n.rng.IntN(2))
+	n.dialTime = []time.Duration{time.Millisecond, 100 * time.Millisecond, 5 * time.Second}[n.rng.IntN(3)]
+	n.place = func(h *host) {
+		h.x, h.y = spread*h.x, spread*h.y
+		if len(n.hosts) == 0 {
+			h.access = hub
+		} else if n.rng.IntN(4) == 0 {
+			h.access = others
+		}
+	}
+	n.t.Logf("the hub is %v away, and some hosts %v; spread %v; a dial fails after %v", hub, others, spread, n.dialTime)
 }
 
 // sendRandomMulticast sends an announcement or a query from a random host to a random prefix. Only
@@ -73,41 +91,100 @@ func (n *net) checkRandomMulticast(mayFail bool) {
 	}
 }
 
-// The blocks begin before or after the joins. In some overlays, a third of the hosts cannot relay.
 func TestMulticastOnNonTransitiveTopologies(t *testing.T) {
 	t.Parallel()
-	regressions := []uint64{
+	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(8, 16, 100)), func(t *testing.T, seed uint64) {
+		n := newNet(t, seed)
+		n.randomDistances()
+		n.checkNonTransitive(seed%2 == 0, 0)
+	})
+}
+
+// These histories have the default distances. Their first multicast comes after a pause, so each
+// is also run up to that multicast without one.
+func TestMulticastOnNonTransitiveRegressions(t *testing.T) {
+	t.Parallel()
+	sizetest.EachSeed(t, []uint64{
 		856307132, 255720884, // a late retry of an unreachable node that has crashed
 		873438310, // a slow join through seeds that only the neighbors reach
 		473500334, // a multicast that arrives after its timeout
 		36105492,  // a joining node in the slot of an unreachable one
 		36113576,  // an excluded surrogate that is the relay to the next
 		507751300, // a multicast beside the relayed news of a join
-	}
-	seeds := append(sizetest.Search(t, 1, sizetest.Of(8, 16, 100)), regressions...)
-	sizetest.EachSeed(t, seeds, func(t *testing.T, seed uint64) {
+	}, func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
-		size := 3 + n.rng.IntN(15)
-		topology := n.randomTopology(size)
-		if seed%2 == 0 {
-			n.blocked = topology
-		}
+		n.growNonTransitive(seed%2 == 0)
+		n.checkRandomMulticast(true)
+		newNet(t, seed).checkNonTransitive(seed%2 == 0, 500*time.Millisecond)
+	})
+}
+
+// growNonTransitive starts an overlay, and returns its topology, which applies to the joins if
+// blocksJoins is set.
+func (n *net) growNonTransitive(blocksJoins bool) func(a, b *host) bool {
+	size := 3 + n.rng.IntN(15)
+	topology := n.randomTopology(size)
+	if blocksJoins {
+		n.blocked = topology
+	}
+	n.overlay(size)
+	return topology
+}
+
+// checkNonTransitive checks multicasts from pause after the last join on, and after a crash.
+func (n *net) checkNonTransitive(blocksJoins bool, pause time.Duration) {
+	topology := n.growNonTransitive(blocksJoins)
+	n.run(pause)
+	n.checkRandomMulticast(true)
+	n.run(30 * time.Second)
+	n.blocked = topology
+	for began := n.now; n.now.Sub(began) < 4*time.Minute; n.run(4 * time.Second) {
+		n.checkRandomMulticast(n.now.Sub(began) < time.Minute)
+	}
+	n.hosts[1+n.rng.IntN(len(n.hosts)-1)].crash()
+	for began := n.now; n.now.Sub(began) < 4*time.Minute; n.run(8 * time.Second) {
+		n.checkRandomMulticast(n.now.Sub(began) < 3*time.Minute)
+	}
+}
+
+// All members multicast at the moment at which each join returns.
+func TestMulticastRightAfterJoin(t *testing.T) {
+	t.Parallel()
+	const distantWitnesses = 1318 // Their RTT exceeds holecheck.WitnessTimeout.
+	sizetest.EachSeed(t, append(sizetest.Search(t, 1, sizetest.Of(4, 8, 100)), distantWitnesses), func(t *testing.T, seed uint64) {
+		n := newNet(t, seed)
+		n.randomDistances()
+		size := 3 + n.rng.IntN(10)
+		n.blocked = n.randomTopology(size)
 		for range size {
 			n.overlay(1)
-		}
-		n.run(500 * time.Millisecond) // A join does not wait for the members that get its news by relay.
-
-		n.checkRandomMulticast(true)
-		n.run(30 * time.Second)
-		n.blocked = topology
-		for began := n.now; n.now.Sub(began) < 4*time.Minute; n.run(4 * time.Second) {
-			n.checkRandomMulticast(n.now.Sub(began) < time.Minute)
-		}
-		n.hosts[1+n.rng.IntN(size-1)].crash()
-		for began := n.now; n.now.Sub(began) < 4*time.Minute; n.run(8 * time.Second) {
-			n.checkRandomMulticast(n.now.Sub(began) < 3*time.Minute)
+			began := n.now
+			for i, o := range n.all(func(c env.Call, _ *host) env.Local { return &env.MulticastRequest{Call: c, App: "test"} }) {
+				if o.Spread.Reached != len(n.hosts) && o.Spread.Failed == 0 {
+					t.Fatalf("at %v, from %s, after the join of %s as host %d: %+v",
+						began.Sub(start), n.hosts[i].id.Short(), n.hosts[len(n.hosts)-1].id.Short(), len(n.hosts), o.Spread)
+				}
+			}
 		}
 	})
+}
+
+// The hub's link to a host is twice as slow as the detour, so no time that the requester has
+// measured predicts it.
+func TestOverdueHelperRevokesADeath(t *testing.T) {
+	t.Parallel()
+	n := newNet(t, 1)
+	n.place = func(h *host) { h.x, h.y = 1.5*float64(len(n.hosts)), 0 }
+	n.overlay(3)
+	n.run(5 * time.Minute)
+	middle, far := n.hosts[1], n.hosts[2]
+	n.blocked = func(a, b *host) bool { return a != n.hosts[0] && b != n.hosts[0] }
+	n.until(2*time.Minute, "the loss of the link", func() bool { return !middle.node.Linked(far.id) })
+	isAway := func() bool { return slices.Contains(middle.node.Tables().Away, far.id) }
+	if isAway() {
+		t.Fatal("the hub has replied in time")
+	}
+	n.until(time.Second, "the revocation", isAway)
 }
 
 // With more neighbors than a leaf set, an indirect probe does not ask them all.
@@ -115,6 +192,7 @@ func TestMulticastFindsTheHubOfALargerOverlay(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 1, 60)), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
+		n.randomDistances()
 		n.overlay(18 + n.rng.IntN(18))
 		n.run(30 * time.Second)
 		n.blocked = n.randomTopology(len(n.hosts))
