@@ -11,6 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
+	"github.com/tapestry-dolr/tapestry/surrogate/absence"
 )
 
 // A MulticastReport is the result of [Node.Multicast] or [Node.RouteToAll].
@@ -19,7 +20,8 @@ type MulticastReport struct {
 	Handled int // nodes whose handler returned no error
 	// Failed counts the subtrees of the overlay that did not respond, and for RouteToAll also the
 	// individual servers. A subtree has an unknown number of nodes, some of which may have received
-	// the message. See Multicast for members that cannot connect to each other.
+	// the message. See Multicast for members that cannot connect to each other. A node that may be
+	// cut off from its overlay counts the rest as one subtree (docs/absence.md).
 	Failed int
 }
 
@@ -99,6 +101,9 @@ func (n *Node) RouteToAll(ctx context.Context, g GUID, app AppID, payload []byte
 	if err != nil {
 		return fail(err)
 	}
+	if overlayOf(n).DoubtAboutMembers() != absence.None {
+		all.Failed++
+	}
 	return MulticastReport(all), nil
 }
 
@@ -158,7 +163,8 @@ type Gathered struct {
 }
 
 // Missing describes a subtree of the overlay that did not respond, or whose reply the Merger
-// rejected. It may contain one node or many. If Prefix has all digits, it is the ID of one node.
+// rejected. It may contain one node or many. If Prefix has all digits, it is the ID of one node. A
+// node that may be cut off from its overlay lists the whole prefix of the call first.
 type Missing struct {
 	Prefix Prefix `json:"prefix"` // common ID prefix of the subtree's nodes
 	Reason string `json:"reason"`

@@ -132,6 +132,51 @@ func TestListenerSeesCallersPeerID(t *testing.T) {
 	})
 }
 
+// A node on the small side of a partition must not take that side for the overlay.
+func TestCallsToAllNodesReportAPartition(t *testing.T) {
+	bubble(t, func(t *testing.T, o *tapestrytest.Overlay) {
+		const app = "test"
+		topic := tapestry.GUID{1}
+		// gaps counts the calls that report something as missing.
+		gaps := func(n *tapestry.Node) (count int) {
+			all, _ := n.Multicast(t.Context(), tapestry.Everybody, app, nil)
+			list, _ := n.Nodes(t.Context(), tapestry.Everybody)
+			_, err := service.Names(t.Context(), n)
+			for _, reported := range []bool{all.Failed > 0, len(list.Missing) > 0, errors.Is(err, tapestry.ErrIncomplete)} {
+				if reported {
+					count++
+				}
+			}
+			return count
+		}
+		first := o.Add("")
+		if got := gaps(first); got > 0 {
+			t.Errorf("%d calls of a new node report a gap", got)
+		}
+		client := o.Add("", tapestry.WithMode(tapestry.ModeClient))
+		o.Add("")
+		o.Add("")
+		if err := first.PublishObject(t.Context(), topic, app); err != nil {
+			t.Fatal(err)
+		}
+		sleep(20 * time.Second)
+		check := func(wantGaps, wantFailed int) {
+			t.Helper()
+			report, err := first.RouteToAll(t.Context(), topic, app, nil)
+			if a, b := gaps(first), gaps(client); a != wantGaps || b != wantGaps || err != nil || report.Failed != wantFailed {
+				t.Errorf("%d and %d calls report a gap, want %d; RouteToAll: %+v, %v", a, b, wantGaps, report, err)
+			}
+		}
+		check(0, 0)
+		o.Partition(first, client)
+		sleep(3 * time.Minute)
+		check(3, 1)
+		o.Heal()
+		sleep(3 * time.Minute)
+		check(0, 0)
+	})
+}
+
 func TestListenAgainAndNames(t *testing.T) {
 	bubble(t, func(t *testing.T, o *tapestrytest.Overlay) {
 		server, client := o.Add("near"), o.Add("home")

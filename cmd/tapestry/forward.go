@@ -248,8 +248,7 @@ One that this host avoids is listed with the reason.`,
 			c.fillHosts(serviceHosts(a.Services))
 			if err := missingParts(tapestry.NodeList{Missing: a.Missing}); err != nil {
 				fmt.Fprintln(c.Err, "warning: the list may be incomplete:", termui.Escape(err.Error()))
-			}
-			if a.Doubt != "" {
+			} else if a.Doubt != "" {
 				fmt.Fprintln(c.Err, "warning: the list may be incomplete:", termui.Escape(a.Doubt))
 			}
 			return c.Print(a, func(w io.Writer) { serviceTable(w, a.Services) })

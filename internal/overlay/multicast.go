@@ -19,6 +19,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 	"github.com/tapestry-dolr/tapestry/publish/pointers"
+	"github.com/tapestry-dolr/tapestry/surrogate/absence"
 )
 
 // A Prefix selects the nodes whose IDs begin with the first Digits digits of ID.
@@ -41,10 +42,32 @@ func PrefixOf(id idspace.ID, digits int) (Prefix, error) {
 
 // Multicast sends a message to all nodes under a prefix.
 func (n *Node) Multicast(ctx context.Context, to Prefix, app string, payload []byte) (*env.Outcome, error) {
-	return n.multicast(ctx, "multicast", to, app, payload)
+	out, err := n.multicast(ctx, "multicast", to, app, payload)
+	if err == nil {
+		n.addDoubt(out, to)
+	}
+	return out, err
 }
 
-// QueryAll is like Multicast, but the outcome includes the replies, partly merged.
+// DoubtAboutMembers returns why the overlay may have members that this node does not know of, or
+// absence.None.
+func (n *Node) DoubtAboutMembers() absence.Doubt {
+	return n.P2P.Doubt(absence.Query{Requester: true, Members: true})
+}
+
+// addDoubt counts those members as one failed part. It comes first, because it explains the others.
+func (n *Node) addDoubt(out *env.Outcome, to Prefix) {
+	isOnlyTarget := to.Digits == idspace.Hex.Digits() && out.Spread.Reached > 0
+	if doubt := n.DoubtAboutMembers(); doubt != absence.None && !isOnlyTarget {
+		others := out.Unanswered[:min(len(out.Unanswered), wire.MaxUnanswered-1)]
+		out.Unanswered = nil
+		addMissing(out, to, absence.Explain(doubt, absence.None))
+		out.Unanswered = append(out.Unanswered, others...)
+	}
+}
+
+// QueryAll is like Multicast, but the outcome includes the replies, partly merged. It omits this
+// node's doubt, which no retry of a part would resolve.
 func (n *Node) QueryAll(ctx context.Context, to Prefix, app string, payload []byte) (*env.Outcome, error) {
 	return n.multicast(ctx, "gather", to, app, payload)
 }
@@ -145,6 +168,7 @@ func (n *Node) Gather(ctx context.Context, to Prefix, app string, question []byt
 	if err != nil {
 		return Gathered{}, err
 	}
+	n.addDoubt(out, to)
 	g := Gathered{Nodes: out.Spread.Handled, Reached: out.Spread.Reached, Failed: out.Spread.Failed}
 	merge := n.MergerOf(app)
 	if merge == nil {

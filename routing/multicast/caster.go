@@ -59,6 +59,9 @@ type Deps struct {
 	Router  Router
 	Clients Clients // may be nil
 	Members Members // may be nil
+	// Doubt returns why the overlay may have members that this node does not know of, or "". It is
+	// needed only with Clients.
+	Doubt func() string
 }
 
 // Caster is the multicast state machine. It is not safe for concurrent use.

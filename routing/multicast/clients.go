@@ -27,6 +27,19 @@ func (c *Caster) sendToClients(e env.Env, s *multicastState) {
 	}
 }
 
+// failForClient adds this node's doubt to the result for a client, which has no evidence of a
+// partition itself.
+func (c *Caster) failForClient(s *multicastState) {
+	isOnlyTarget := int(s.msg.Digits) == c.Tables.Space.Digits() && s.sum.Reached > 0
+	if c.Doubt == nil || !c.Clients.Has(s.from) || isOnlyTarget {
+		return
+	}
+	if why := c.Doubt(); why != "" {
+		s.sum.Failed = sum(s.sum.Failed, 1)
+		s.replies.addUnanswered(wire.ID(s.msg.Prefix), int(s.msg.Digits), why)
+	}
+}
+
 // clientTimeout handles the timer of a branch to a client. No other node can take the branch, so
 // this node waits for as long as the link lasts. A client that has never acknowledged counts as
 // gone, like a member that has died; if it is alive, its other router reaches it.

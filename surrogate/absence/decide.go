@@ -46,6 +46,8 @@ type Query struct {
 	// Indefinite means that the asker never takes this node for a last survivor, so that the loss of
 	// all neighbors is a doubt until a member is reached.
 	Indefinite bool
+	// Members means that the node has called all members, and asks whether others may exist.
+	Members bool
 	// Stored is set for data that no server republishes.
 	Stored Storage
 }
@@ -116,15 +118,21 @@ func (v *evidence) doubt(now mono.Time, q Query) Doubt {
 	mayRun := func(m missing) bool { return !m.stopped && !m.stale }
 	mayBeCutOff := q.Indefinite && v.reached == 0 && slices.ContainsFunc(v.missing, mayRun)
 	outnumbered := mayBeCutOff || v.outOfReach(now, q.Stored) > v.reached
+	if q.Members && !slices.ContainsFunc(v.missing, mayRun) {
+		outnumbered = false
+	}
+	lostInThisRun := func(m missing) bool { return mayRun(m) && !m.saved }
 	switch {
 	case outnumbered && !v.met:
 		return Alone
 	case outnumbered && v.reached == 0:
 		return Isolated
 
-	case v.Dialing || within(HandOverTime, v.DialingAt):
+	case q.Members && slices.ContainsFunc(v.returns, pending) && slices.ContainsFunc(v.missing, lostInThisRun):
+		return Merging // A partition has begun to heal. Other moves of data hide no member.
+	case !q.Members && (v.Dialing || within(HandOverTime, v.DialingAt)):
 		return Restarted
-	case v.Meeting || now < max(v.mergeUntil, v.MetUntil) || slices.ContainsFunc(v.returns, pending):
+	case !q.Members && (v.Meeting || now < max(v.mergeUntil, v.MetUntil) || slices.ContainsFunc(v.returns, pending)):
 		return Merging
 	case q.InTransit || (q.Proxy && !v.first && within(MoveTime, v.joinedAt)):
 		return InTransit
@@ -137,7 +145,7 @@ func (v *evidence) doubt(now mono.Time, q Query) Doubt {
 		return Interim
 	case v.NoSeed && v.expectsSeeds(now):
 		return NoSeed
-	case now < v.foundedUntil:
+	case now < v.foundedUntil && !q.Members:
 		return NewOverlay
 	case q.Requester && v.silent && v.reached > 0:
 		return Silence

@@ -151,6 +151,39 @@ func TestDoubts(t *testing.T) {
 	}
 }
 
+// A call to all members is in doubt only if some may run out of reach.
+func TestDoubtsAboutMembers(t *testing.T) {
+	paused := settled(3)
+	paused.OnPaused(paused.now, time.Minute)
+	for name, c := range map[string]struct {
+		*node
+		doubt Doubt
+	}{
+		"first node":                {young(0), None},
+		"a new seed founds":         {join(0, Config{}, Standing{NewSeed: true}), None},
+		"all have left":             {settled(3).leave(1, 2, 3), None},
+		"all have closed":           {settled(3).close(1, 2, 3), None},
+		"two of five lost":          {settled(4).lose(1, 2), None},
+		"after a pause":             {paused, None},
+		"dialing":                   {join(1, Config{}, Standing{Dialing: true}), None},
+		"restart, one is late":      {restarted(2, 4).meet(3), None},
+		"restart of a survivor":     {restarted(0, 1, idOf(1)), None},
+		"restart, the other is off": {restarted(0, 1).refuse(1), None},
+		"restart, alone":            {restarted(0, 1), Alone},
+		"a dialing minority":        {join(1, Config{Saved: ids(3)}, Standing{Dialing: true}), Minority},
+		"two of four lost":          {settled(3).lose(1, 2), Minority},
+		"last of three":             {settled(2).lose(1, 2), Isolated},
+		"a partition half healed":   {settled(3).lose(1, 2, 3).wait(time.Minute).meet(1, 2), Merging},
+		"a partition healed":        {settled(3).lose(1, 2, 3).wait(time.Minute).meet(1, 2, 3), None},
+		"no seed":                   {join(0, Config{}, Standing{NoSeed: true}), NoSeed},
+		"outage":                    {join(1, Config{}, Standing{Interim: true}), Interim},
+	} {
+		if got := c.Doubt(c.now, Query{Members: true}); got != c.doubt {
+			t.Errorf("%s: the node %v", name, got)
+		}
+	}
+}
+
 // A node that is cut off loses its neighbors one by one.
 func TestFirstLossNeedsAWitness(t *testing.T) {
 	n := settled(4)

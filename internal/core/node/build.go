@@ -59,6 +59,7 @@ func (n *Node) build() (err error) {
 	})
 	n.multicast = multicast.New(n.cfg.Multicast, multicast.Deps{
 		Tables: n.tables, Links: n.links, Router: n.router, Clients: multicastClients{n}, Members: multicastMembers{n},
+		Doubt: n.doubtForClients,
 	})
 
 	n.router.Serve(wire.BodyKind_BODY_JOIN, n.membership)
