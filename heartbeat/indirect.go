@@ -67,9 +67,6 @@ func (m *Monitor) probeIndirectly(e env.Env, id idspace.ID, w *watch) {
 	}
 }
 
-// askedHelpers reports whether the current series has had an indirect probe.
-func (w *watch) askedHelpers() bool { return w.evidence != nil && w.evidence.seq != 0 }
-
 // isReached reports whether an indirect probe through a neighbor has found w's peer alive.
 func (w *watch) isReached() bool { return w.evidence != nil && !w.evidence.reachedBy.IsZero() }
 

@@ -27,8 +27,9 @@ func (m *Monitor) OnProbe(e env.Env, p *env.Probe) {
 		w.tries = 0
 	} else if p.Use == wire.Use_USE_NONE {
 		return // a beacon is already in flight, and will produce the result
-	} else if w.tries >= m.seriesLength(p.Peer, w)-1 && !w.askedHelpers() {
-		m.probeIndirectly(e, p.Peer, w) // this beacon is the last of the series
+	} else if w.tries >= m.seriesLength(p.Peer, w)-1 {
+		// This beacon is the last of the series. Helpers that were asked before may have a link by now.
+		m.probeIndirectly(e, p.Peer, w)
 	}
 	m.sendBeacon(e, p.Peer, w)
 }

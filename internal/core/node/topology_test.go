@@ -95,7 +95,9 @@ func TestMulticastOnNonTransitiveTopologies(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(8, 16, 100)), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
-		n.randomDistances()
+		if seed%8 < 6 {
+			n.randomDistances()
+		}
 		n.checkNonTransitive(seed%2 == 0, 0)
 	})
 }
@@ -138,8 +140,12 @@ func (n *net) checkNonTransitive(blocksJoins bool, pause time.Duration) {
 	n.checkRandomMulticast(true)
 	n.run(30 * time.Second)
 	n.blocked = topology
+	detection := time.Minute // Until the blocks are known, a multicast may report a failure.
+	if n.place != nil {
+		detection *= 2 // A series of beacons to a distant host can take half a minute.
+	}
 	for began := n.now; n.now.Sub(began) < 4*time.Minute; n.run(4 * time.Second) {
-		n.checkRandomMulticast(n.now.Sub(began) < time.Minute)
+		n.checkRandomMulticast(n.now.Sub(began) < detection)
 	}
 	n.hosts[1+n.rng.IntN(len(n.hosts)-1)].crash()
 	for began := n.now; n.now.Sub(began) < 4*time.Minute; n.run(8 * time.Second) {
@@ -150,8 +156,11 @@ func (n *net) checkNonTransitive(blocksJoins bool, pause time.Duration) {
 // All members multicast at the moment at which each join returns.
 func TestMulticastRightAfterJoin(t *testing.T) {
 	t.Parallel()
-	const distantWitnesses = 1318 // Their RTT exceeds holecheck.WitnessTimeout.
-	sizetest.EachSeed(t, append(sizetest.Search(t, 1, sizetest.Of(4, 8, 100)), distantWitnesses), func(t *testing.T, seed uint64) {
+	regressions := []uint64{
+		1318,           // witnesses whose RTT exceeds holecheck.WitnessTimeout
+		880010, 880429, // helpers that were asked before they had a link to the joining node
+	}
+	sizetest.EachSeed(t, append(sizetest.Search(t, 1, sizetest.Of(4, 8, 100)), regressions...), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
 		n.randomDistances()
 		size := 3 + n.rng.IntN(10)
@@ -169,18 +178,18 @@ func TestMulticastRightAfterJoin(t *testing.T) {
 	})
 }
 
-// The hub's link to a host is twice as slow as the detour, so no time that the requester has
-// measured predicts it.
+// A host's path becomes slow as it loses a link, so no measurement predicts the hub's probe.
 func TestOverdueHelperRevokesADeath(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 1)
-	n.place = func(h *host) { h.x, h.y = 1.5*float64(len(n.hosts)), 0 }
+	n.place = func(h *host) { h.x, h.y = 0, 0 }
 	n.overlay(3)
-	n.run(5 * time.Minute)
-	middle, far := n.hosts[1], n.hosts[2]
+	n.run(time.Minute)
+	near, far := n.hosts[1], n.hosts[2]
+	far.access = 190 * time.Millisecond
 	n.blocked = func(a, b *host) bool { return a != n.hosts[0] && b != n.hosts[0] }
-	n.until(2*time.Minute, "the loss of the link", func() bool { return !middle.node.Linked(far.id) })
-	isAway := func() bool { return slices.Contains(middle.node.Tables().Away, far.id) }
+	n.until(2*time.Minute, "the loss of the link", func() bool { return !near.node.Linked(far.id) })
+	isAway := func() bool { return slices.Contains(near.node.Tables().Away, far.id) }
 	if isAway() {
 		t.Fatal("the hub has replied in time")
 	}
