@@ -164,7 +164,7 @@ type Gathered struct {
 
 // Missing describes a subtree of the overlay that did not respond, or whose reply the Merger
 // rejected. It may contain one node or many. If Prefix has all digits, it is the ID of one node. A
-// node that may be cut off from its overlay lists the whole prefix of the call first.
+// node that may be cut off from its overlay lists the whole prefix of the call.
 type Missing struct {
 	Prefix Prefix `json:"prefix"` // common ID prefix of the subtree's nodes
 	Reason string `json:"reason"`

@@ -26,7 +26,6 @@ type indirectProbe struct {
 	searches  bool         // all neighbors are helpers; see startHubSearch
 	left      bool         // the helper that a probe has named has seen the peer leave
 	deadline  mono.Time    // when the replies are overdue; see awaitHelpers
-	awaited   bool         // the series waits only for the replies
 }
 
 // probeIndirectly asks some neighbors to probe the unresponsive peer id on this node's behalf. It
@@ -140,7 +139,7 @@ func (w *watch) awaitHelpers(e env.Env) bool {
 		return false
 	}
 	w.setTimeout(e, d.deadline.Sub(e.Now()))
-	d.awaited = true
+	w.awaitsHelpers = true
 	return true
 }
 
@@ -193,7 +192,7 @@ func (m *Monitor) OnIndirectAck(e env.Env, from idspace.ID, a *wire.IndirectAck)
 			return
 		}
 	}
-	if d.awaited && (w.isReached() || len(d.pending) == 0) {
+	if w.awaitsHelpers && (w.isReached() || len(d.pending) == 0) {
 		w.setTimeout(e, 0)
 	}
 }

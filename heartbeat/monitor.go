@@ -56,7 +56,9 @@ type watch struct {
 	closed bool       // the connection has closed, so beacons must dial
 	// greeting is set when the peer has restarted, until it responds to a beacon.
 	greeting bool
-	probes   []env.Probe
+	// awaitsHelpers is set while the series waits only for the replies to an indirect probe.
+	awaitsHelpers bool
+	probes        []env.Probe
 
 	// The following fields describe the current probe series: the beacons sent to the peer since its
 	// last response.

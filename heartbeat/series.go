@@ -88,9 +88,7 @@ func (m *Monitor) sendBeacon(e env.Env, id idspace.ID, w *watch) {
 
 // setTimeout sets the time after which the latest beacon counts as unanswered.
 func (w *watch) setTimeout(e env.Env, timeout time.Duration) {
-	if w.evidence != nil {
-		w.evidence.awaited = false
-	}
+	w.awaitsHelpers = false
 	w.timeoutDue = e.Now().Add(timeout)
 	e.SetTimer(beaconTimer(w.id), timeout)
 }

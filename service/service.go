@@ -64,10 +64,7 @@ func ParseAddr(s string) (Addr, error) {
 func Names(ctx context.Context, node *tapestry.Node) ([]string, error) {
 	all, err := node.Gather(ctx, tapestry.Everybody, endpoint.App, nil)
 	if err == nil && all.Failed > 0 {
-		err = fmt.Errorf("service names: %w", tapestry.ErrIncomplete)
-		if len(all.Missing) > 0 {
-			err = fmt.Errorf("%w: %s", err, all.Missing[0].Reason)
-		}
+		err = fmt.Errorf("service names: part of the overlay is out of reach: %w", tapestry.ErrIncomplete)
 	}
 	return endpoint.DecodeNames(all.Answer), err
 }

@@ -55,14 +55,11 @@ func (n *Node) DoubtAboutMembers() absence.Doubt {
 	return n.P2P.Doubt(absence.Query{Requester: true, Members: true})
 }
 
-// addDoubt counts those members as one failed part. It comes first, because it explains the others.
+// addDoubt counts those members as one failed part.
 func (n *Node) addDoubt(out *env.Outcome, to Prefix) {
 	isOnlyTarget := to.Digits == idspace.Hex.Digits() && out.Spread.Reached > 0
 	if doubt := n.DoubtAboutMembers(); doubt != absence.None && !isOnlyTarget {
-		others := out.Unanswered[:min(len(out.Unanswered), wire.MaxUnanswered-1)]
-		out.Unanswered = nil
 		addMissing(out, to, absence.Explain(doubt, absence.None))
-		out.Unanswered = append(out.Unanswered, others...)
 	}
 }
 

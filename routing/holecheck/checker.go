@@ -16,12 +16,10 @@ import (
 // Checker verifies that empty slots of the neighbor map (holes) are really empty, by querying other
 // nodes (witnesses). It also acts as a witness for other nodes. It is not safe for concurrent use.
 type Checker struct {
-	// RTT returns the measured RTT to a neighbor. It may be nil.
-	RTT func(idspace.ID) (time.Duration, bool)
-
 	tables  *surrogate.Tables
 	record  func(idspace.ID) *wire.SignedRecord
 	reaches func(idspace.ID) idspace.ID
+	rtt     func(idspace.ID) (time.Duration, bool)
 	checks  []*check // at most one per hole, oldest first
 	holes   []surrogate.Hole
 }
@@ -63,9 +61,9 @@ var _ routing.Guard = (*Checker)(nil)
 //
 // The function record must return a node's signed record, or nil if the node is unknown. The
 // function reaches is called for nodes that this node cannot reach directly (tables.Away). It must
-// return a neighbor that can reach the node, or the zero ID.
-func New(tables *surrogate.Tables, record func(idspace.ID) *wire.SignedRecord, reaches func(idspace.ID) idspace.ID) *Checker {
-	return &Checker{tables: tables, record: record, reaches: reaches}
+// return a neighbor that can reach the node, or the zero ID. rtt returns a neighbor's RTT.
+func New(tables *surrogate.Tables, record func(idspace.ID) *wire.SignedRecord, reaches func(idspace.ID) idspace.ID, rtt func(idspace.ID) (time.Duration, bool)) *Checker {
+	return &Checker{tables: tables, record: record, reaches: reaches, rtt: rtt}
 }
 
 // Judge implements routing.Guard. The router calls it before answering as the root of key, to learn
@@ -190,10 +188,7 @@ func (a *Checker) query(e env.Env, q *check) {
 			Call: q.call, Hole: lo[:], Digits: uint32(q.hole.Level + 1), HopsLeft: wire.MaxWitnesses - 1,
 			Path: a.tables.Self[:],
 		})
-		var rtt time.Duration
-		if a.RTT != nil {
-			rtt, _ = a.RTT(to)
-		}
+		rtt, _ := a.rtt(to)
 		e.SetTimer(q.timer(), max(WitnessTimeout, 2*rtt))
 	}
 }

@@ -60,7 +60,8 @@ func newScript(t *testing.T, d *datadriven.TestData) *script {
 		Space: idspace.Hex, Self: s.Self, Map: neighbormap.New(idspace.Hex, s.Self, 3), Leaves: leafset.New(s.Self, 1),
 	}
 	s.checker = holecheck.New(s.tables, func(id idspace.ID) *wire.SignedRecord { return envtest.Node(s.Of(id), 1) },
-		func(idspace.ID) idspace.ID { return s.by })
+		func(idspace.ID) idspace.ID { return s.by },
+		func(idspace.ID) (time.Duration, bool) { return 0, false })
 	for _, name := range names(d.CmdArgs[0].Key) {
 		s.add(s.named(name))
 	}

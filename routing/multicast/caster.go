@@ -11,6 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 	"github.com/tapestry-dolr/tapestry/surrogate"
+	"github.com/tapestry-dolr/tapestry/surrogate/absence"
 )
 
 // The Caster's timers. TimerKey.N is the key of a multicastState.
@@ -58,10 +59,8 @@ type Deps struct {
 	Links   Links
 	Router  Router
 	Clients Clients // may be nil
-	Members Members // may be nil
-	// Doubt returns why the overlay may have members that this node does not know of, or "". It is
-	// needed only with Clients.
-	Doubt func() string
+	Members Members
+	Absence *absence.Ledger // may be nil if Clients is
 }
 
 // Caster is the multicast state machine. It is not safe for concurrent use.
@@ -126,9 +125,6 @@ func (s *multicastState) appMessage() *wire.Announcement {
 
 // New returns a Caster. cfg must be valid.
 func New(cfg Config, deps Deps) *Caster {
-	if deps.Members == nil {
-		deps.Members = noMembers{}
-	}
 	return &Caster{
 		cfg: cfg, Deps: deps, multicasts: make(map[uint64]*multicastState), tickets: make(map[uint64]*multicastState),
 		running: make(map[account]int),

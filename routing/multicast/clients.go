@@ -3,6 +3,7 @@ package multicast
 import (
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
+	"github.com/tapestry-dolr/tapestry/surrogate/absence"
 )
 
 // Clients are in no neighbor map, so their routers send them an application's multicast. A client
@@ -29,14 +30,14 @@ func (c *Caster) sendToClients(e env.Env, s *multicastState) {
 
 // failForClient adds this node's doubt to the result for a client, which has no evidence of a
 // partition itself.
-func (c *Caster) failForClient(s *multicastState) {
+func (c *Caster) failForClient(e env.Env, s *multicastState) {
 	isOnlyTarget := int(s.msg.Digits) == c.Tables.Space.Digits() && s.sum.Reached > 0
-	if c.Doubt == nil || !c.Clients.Has(s.from) || isOnlyTarget {
+	if c.Absence == nil || !c.Clients.Has(s.from) || isOnlyTarget {
 		return
 	}
-	if why := c.Doubt(); why != "" {
+	if doubt := c.Absence.Doubt(e.Now(), absence.Query{Requester: true, Members: true}); doubt != absence.None {
 		s.sum.Failed = sum(s.sum.Failed, 1)
-		s.replies.addUnanswered(wire.ID(s.msg.Prefix), int(s.msg.Digits), why)
+		s.replies.addUnanswered(wire.ID(s.msg.Prefix), int(s.msg.Digits), "its router "+doubt.String())
 	}
 }
 

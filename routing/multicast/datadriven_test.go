@@ -82,7 +82,7 @@ func newHarness(t *testing.T, d *datadriven.TestData) *harness {
 	if err := cfg.Validate(); err != nil {
 		t.Fatal(err)
 	}
-	s.caster = multicast.New(cfg, multicast.Deps{Tables: s.tables, Links: s, Router: s})
+	s.caster = multicast.New(cfg, multicast.Deps{Members: multicast.NoMembers{}, Tables: s.tables, Links: s, Router: s})
 	return s
 }
 

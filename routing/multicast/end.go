@@ -75,7 +75,7 @@ func (c *Caster) expire(e env.Env, s *multicastState) {
 func (c *Caster) end(e env.Env, s *multicastState) {
 	c.failDead(s)
 	c.failCutOff(e, s)
-	c.failForClient(s)
+	c.failForClient(e, s)
 	s.ended, s.branches = true, nil
 	c.charge(s, -1)
 	delete(c.tickets, s.ticket)

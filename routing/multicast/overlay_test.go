@@ -71,7 +71,7 @@ func (o *overlay) add(id idspace.ID, perSlot int) {
 		Space: idspace.Hex, Self: id, Map: neighbormap.New(idspace.Hex, id, perSlot), Leaves: leafset.New(id, 4),
 	}
 	cfg := multicast.Config{Self: id, Network: "test"}.WithDefaults()
-	m.caster = multicast.New(cfg, multicast.Deps{Tables: m.tables, Links: m, Router: m})
+	m.caster = multicast.New(cfg, multicast.Deps{Members: multicast.NoMembers{}, Tables: m.tables, Links: m, Router: m})
 	o.members = append(o.members, m)
 }
 

@@ -68,3 +68,14 @@ func TestEndedMulticastsExpireByTheLocalClock(t *testing.T) {
 		}
 	}
 }
+
+// noMembers is the Members of a node that knows only its neighbor map.
+type noMembers struct{}
+
+func (noMembers) Candidates() []idspace.ID           { return nil }
+func (noMembers) MaybeCutOff(mono.Time) []idspace.ID { return nil }
+func (noMembers) Relay(idspace.ID) idspace.ID        { return idspace.ID{} }
+func (noMembers) CanRelay(_, _ idspace.ID) bool      { return false }
+
+// NoMembers exports it to the external tests.
+type NoMembers = noMembers

@@ -8,7 +8,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/neighbormap"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
-	"github.com/tapestry-dolr/tapestry/protocol/mono"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
@@ -128,11 +127,3 @@ func (c *Caster) relayInsertion(e env.Env, s *multicastState) {
 func (s *multicastState) relaysInsertion(b *branch) bool {
 	return s.msg.Insertion != nil && !b.via.IsZero()
 }
-
-// noMembers is the Members of a node that knows only its neighbor map.
-type noMembers struct{}
-
-func (noMembers) Candidates() []idspace.ID           { return nil }
-func (noMembers) MaybeCutOff(mono.Time) []idspace.ID { return nil }
-func (noMembers) Relay(idspace.ID) idspace.ID        { return idspace.ID{} }
-func (noMembers) CanRelay(_, _ idspace.ID) bool      { return false }

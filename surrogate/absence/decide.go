@@ -117,10 +117,8 @@ func (v *evidence) doubt(now mono.Time, q Query) Doubt {
 	within := func(d time.Duration, of mono.Time) bool { return of != 0 && now.Sub(of) < d }
 	mayRun := func(m missing) bool { return !m.stopped && !m.stale }
 	mayBeCutOff := q.Indefinite && v.reached == 0 && slices.ContainsFunc(v.missing, mayRun)
-	outnumbered := mayBeCutOff || v.outOfReach(now, q.Stored) > v.reached
-	if q.Members && !slices.ContainsFunc(v.missing, mayRun) {
-		outnumbered = false
-	}
+	missingMatter := !q.Members || slices.ContainsFunc(v.missing, mayRun)
+	outnumbered := mayBeCutOff || (missingMatter && v.outOfReach(now, q.Stored) > v.reached)
 	lostInThisRun := func(m missing) bool { return mayRun(m) && !m.saved }
 	switch {
 	case outnumbered && !v.met:

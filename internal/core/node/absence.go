@@ -24,14 +24,6 @@ func (n *Node) RootDoubt(object pointers.Key, key idspace.ID) absence.Doubt {
 	return n.Doubt(absence.Query{Key: key, InTransit: n.store.MayLack(object, n.now())})
 }
 
-// doubtForClients implements multicast.Deps.Doubt.
-func (n *Node) doubtForClients() string {
-	if doubt := n.Doubt(absence.Query{Requester: true, Members: true}); doubt != absence.None {
-		return "its router " + doubt.String()
-	}
-	return ""
-}
-
 // Former returns what this node expects of a former neighbor.
 func (n *Node) Former(id idspace.ID) absence.Former { return n.absence.Former(n.now(), id) }
 

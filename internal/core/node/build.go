@@ -6,9 +6,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/locate"
 	"github.com/tapestry-dolr/tapestry/locate/messages"
 	"github.com/tapestry-dolr/tapestry/locate/vicinity"
+	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
-	"github.com/tapestry-dolr/tapestry/protocol/mono"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 	"github.com/tapestry-dolr/tapestry/publish"
 	"github.com/tapestry-dolr/tapestry/publish/placement"
@@ -43,8 +43,7 @@ func (n *Node) build() (err error) {
 	})
 	n.placement.SetPublisher(n.publish)
 	n.placement.SetRunPublisher(n.publish)
-	n.holeCheck = holecheck.New(n.tables, n.membership.Record, n.membership.Reaches)
-	n.holeCheck.RTT = n.links.SmoothedRTT
+	n.holeCheck = holecheck.New(n.tables, n.membership.Record, n.membership.Reaches, n.links.SmoothedRTT)
 	n.router.SetGuard(n.holeCheck)
 	n.locate = locate.New(n.cfg.Locate, locate.Deps{
 		Router: n.router, Links: n.links, Store: n.store, Placement: n.placement, Directory: n.membership, Absence: n.absence,
@@ -58,8 +57,8 @@ func (n *Node) build() (err error) {
 		Routers: n.routers,
 	})
 	n.multicast = multicast.New(n.cfg.Multicast, multicast.Deps{
-		Tables: n.tables, Links: n.links, Router: n.router, Clients: multicastClients{n}, Members: multicastMembers{n},
-		Doubt: n.doubtForClients,
+		Tables: n.tables, Links: n.links, Router: n.router, Clients: multicastClients{n},
+		Members: multicastMembers{n.membership, n.links}, Absence: n.absence,
 	})
 
 	n.router.Serve(wire.BodyKind_BODY_JOIN, n.membership)
@@ -90,17 +89,12 @@ func (n multicastClients) All() (ids []idspace.ID) {
 }
 
 // multicastMembers implements multicast.Members.
-type multicastMembers struct{ *Node }
-
-func (n multicastMembers) Candidates() []idspace.ID { return n.membership.Candidates() }
-
-func (n multicastMembers) MaybeCutOff(now mono.Time) []idspace.ID {
-	return n.membership.MaybeCutOff(now)
+type multicastMembers struct {
+	*membership.Member
+	links *links.Table
 }
 
-func (n multicastMembers) Relay(id idspace.ID) idspace.ID {
-	return n.membership.Reaches(id)
-}
+func (n multicastMembers) Relay(id idspace.ID) idspace.ID { return n.Reaches(id) }
 
 func (n multicastMembers) CanRelay(from, to idspace.ID) bool {
 	return from != to && n.links.Linked(from) && !n.links.IsClient(from) && n.links.Linked(to)

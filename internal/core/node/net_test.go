@@ -44,7 +44,7 @@ type net struct {
 	storm  *storm        // the message fuzzer; nil if unused
 
 	blocked func(a, b *host) bool // reports the pairs that cannot connect; may be nil
-	// If not 0, a failed dial takes dialTime, and further messages share it. Otherwise each takes 100 ms.
+	// A failed dial takes dialTime, and further messages share it. If that is 0, each takes 100 ms.
 	dialTime time.Duration
 	place    func(*host) // moves each new host; may be nil
 
