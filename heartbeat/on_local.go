@@ -27,8 +27,9 @@ func (m *Monitor) OnProbe(e env.Env, p *env.Probe) {
 		w.tries = 0
 	} else if p.Use == wire.Use_USE_NONE {
 		return // a beacon is already in flight, and will produce the result
-	} else if w.tries >= m.seriesLength(p.Peer, w)-1 && !w.askedHelpers() {
-		m.probeIndirectly(e, p.Peer, w) // this beacon is the last of the series
+	} else if w.tries >= m.seriesLength(p.Peer, w)-1 {
+		// This beacon is the last of the series. Helpers that were asked before may have a link by now.
+		m.probeIndirectly(e, p.Peer, w)
 	}
 	m.sendBeacon(e, p.Peer, w)
 }
@@ -189,13 +190,10 @@ func (m *Monitor) OnUnreachable(e env.Env, x *env.Unreachable) {
 		return
 	}
 	m.suspect(e, x.Peer)
-	switch {
-	case w.tries < m.seriesLength(x.Peer, w):
+	if w.tries < m.seriesLength(x.Peer, w) {
 		w.setTimeout(e, m.cfg.ProbeSpacing)
-	case w.isReached() || w.evidence == nil || len(w.evidence.indirectProbe.pending) == 0:
+	} else if !w.awaitHelpers(e) {
 		m.giveUp(e, x.Peer, w)
-	default:
-		w.setTimeout(e, m.answerTimeout(w.evidence.indirectProbe.pending))
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 	"github.com/tapestry-dolr/tapestry/surrogate"
+	"github.com/tapestry-dolr/tapestry/surrogate/absence"
 )
 
 // The Caster's timers. TimerKey.N is the key of a multicastState.
@@ -58,7 +59,8 @@ type Deps struct {
 	Links   Links
 	Router  Router
 	Clients Clients // may be nil
-	Members Members // may be nil
+	Members Members
+	Absence *absence.Ledger // may be nil if Clients is
 }
 
 // Caster is the multicast state machine. It is not safe for concurrent use.
@@ -123,9 +125,6 @@ func (s *multicastState) appMessage() *wire.Announcement {
 
 // New returns a Caster. cfg must be valid.
 func New(cfg Config, deps Deps) *Caster {
-	if deps.Members == nil {
-		deps.Members = noMembers{}
-	}
 	return &Caster{
 		cfg: cfg, Deps: deps, multicasts: make(map[uint64]*multicastState), tickets: make(map[uint64]*multicastState),
 		running: make(map[account]int),
@@ -203,7 +202,7 @@ func (c *Caster) reassignFrom(e env.Env, id idspace.ID, gone bool) {
 			}
 			abandoned := gone && b.state != done
 			unacknowledged := b.state == sent && !b.late && b.via.IsZero()
-			if b.kind != clientBranch && b.to == id && (abandoned || unacknowledged) {
+			if b.kind != clientBranch && !s.relaysInsertion(b) && b.to == id && (abandoned || unacknowledged) {
 				c.replaceNode(e, s, b, gone)
 			}
 		}

@@ -3,6 +3,7 @@ package multicast
 import (
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
+	"github.com/tapestry-dolr/tapestry/surrogate/absence"
 )
 
 // Clients are in no neighbor map, so their routers send them an application's multicast. A client
@@ -24,6 +25,19 @@ func (c *Caster) sendToClients(e env.Env, s *multicastState) {
 			c.sendBranch(e, s, b)
 			e.SetTimer(branchTimer(s, b), c.Links.Timeout(id))
 		}
+	}
+}
+
+// failForClient adds this node's doubt to the result for a client, which has no evidence of a
+// partition itself.
+func (c *Caster) failForClient(e env.Env, s *multicastState) {
+	isOnlyTarget := int(s.msg.Digits) == c.Tables.Space.Digits() && s.sum.Reached > 0
+	if c.Absence == nil || !c.Clients.Has(s.from) || isOnlyTarget {
+		return
+	}
+	if doubt := c.Absence.Doubt(e.Now(), absence.Query{Requester: true, Members: true}); doubt != absence.None {
+		s.sum.Failed = sum(s.sum.Failed, 1)
+		s.replies.addUnanswered(wire.ID(s.msg.Prefix), int(s.msg.Digits), "its router "+doubt.String())
 	}
 }
 
