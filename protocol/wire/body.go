@@ -171,7 +171,8 @@ func (m *GatherReply) check() error {
 }
 
 func (m *RegisterRequest) check() error {
-	return errors.Join(checkLen("name", len(m.Name), MaxValueKey), checkBallot(m.Ballot), checkBallot(m.Next), checkRegister(m.State))
+	return errors.Join(checkLen("name", len(m.Name), MaxValueKey), checkBallot(m.Ballot), checkBallot(m.Next), checkRegister(m.State),
+		checkIDs("members", m.Members, 3*MaxMembers))
 }
 
 func (m *RegisterReply) check() error {
@@ -182,7 +183,8 @@ func (m *RegisterReply) check() error {
 }
 
 func (m *RegisterRecord) check() error {
-	return errors.Join(checkBallot(m.Promised), checkBallot(m.Accepted), checkRegister(m.State))
+	return errors.Join(checkBallot(m.Promised), checkBallot(m.Accepted), checkRegister(m.State),
+		checkIDs("members", m.Members, 3*MaxMembers))
 }
 
 func checkBallot(b *Ballot) error {

@@ -484,7 +484,10 @@ var bodies = map[string]*rapid.Generator[wire.Body]{
 		return m
 	}),
 	"RegisterRequest": rapid.Custom(func(t *rapid.T) wire.Body {
-		return &wire.RegisterRequest{Name: text(100).Draw(t, "name"), Ballot: anyBallot(t), State: anyRegister(t), Next: anyBallot(t)}
+		return &wire.RegisterRequest{
+			Name: text(100).Draw(t, "name"), Ballot: anyBallot(t), State: anyRegister(t), Next: anyBallot(t),
+			Members: packed(idspace.Size, 5).Draw(t, "members"),
+		}
 	}),
 	"RegisterReply": rapid.Custom(func(t *rapid.T) wire.Body {
 		return &wire.RegisterReply{Refused: rapid.Bool().Draw(t, "refused"), Record: anyRegisterRecord(t)}
@@ -582,7 +585,7 @@ func anyUnanswered(t *rapid.T) (parts []*wire.Unanswered) {
 }
 
 func anyRegisterRecord(t *rapid.T) *wire.RegisterRecord {
-	return &wire.RegisterRecord{Promised: anyBallot(t), Accepted: anyBallot(t), State: anyRegister(t)}
+	return &wire.RegisterRecord{Promised: anyBallot(t), Accepted: anyBallot(t), State: anyRegister(t), Members: packed(idspace.Size, 5).Draw(t, "members")}
 }
 
 func anyBallot(t *rapid.T) *wire.Ballot {

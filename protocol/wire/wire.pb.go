@@ -7411,6 +7411,7 @@ type RegisterRecord struct {
 	Promised      *Ballot                `protobuf:"bytes,1,opt,name=promised,proto3" json:"promised,omitempty"` // requests with a lower ballot are refused
 	Accepted      *Ballot                `protobuf:"bytes,2,opt,name=accepted,proto3" json:"accepted,omitempty"` // the ballot with which state was accepted
 	State         *RegisterState         `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
+	Members       []byte                 `protobuf:"bytes,4,opt,name=members,proto3" json:"members,omitempty"` // without a state: the members in the request that was promised
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7466,6 +7467,13 @@ func (x *RegisterRecord) GetState() *RegisterState {
 	return nil
 }
 
+func (x *RegisterRecord) GetMembers() []byte {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
 // RegisterRequest is a read if it has no ballot, a prepare request if it has a ballot but no state,
 // and an accept request if it has both.
 type RegisterRequest struct {
@@ -7473,7 +7481,8 @@ type RegisterRequest struct {
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Ballot        *Ballot                `protobuf:"bytes,2,opt,name=ballot,proto3" json:"ballot,omitempty"`
 	State         *RegisterState         `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
-	Next          *Ballot                `protobuf:"bytes,4,opt,name=next,proto3" json:"next,omitempty"` // a higher ballot to promise when state is accepted
+	Next          *Ballot                `protobuf:"bytes,4,opt,name=next,proto3" json:"next,omitempty"`       // a higher ballot to promise when state is accepted
+	Members       []byte                 `protobuf:"bytes,5,opt,name=members,proto3" json:"members,omitempty"` // the members whose votes the proposer counts; absent if it counts none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7532,6 +7541,13 @@ func (x *RegisterRequest) GetState() *RegisterState {
 func (x *RegisterRequest) GetNext() *Ballot {
 	if x != nil {
 		return x.Next
+	}
+	return nil
+}
+
+func (x *RegisterRequest) GetMembers() []byte {
+	if x != nil {
+		return x.Members
 	}
 	return nil
 }
@@ -8499,16 +8515,18 @@ const file_wire_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x18\n" +
 	"\amembers\x18\x03 \x01(\fR\amembers\x12\x12\n" +
 	"\x04next\x18\x04 \x01(\fR\x04next\x12\x16\n" +
-	"\x06recent\x18\x05 \x03(\x06R\x06recent\"\xb3\x01\n" +
+	"\x06recent\x18\x05 \x03(\x06R\x06recent\"\xcd\x01\n" +
 	"\x0eRegisterRecord\x124\n" +
 	"\bpromised\x18\x01 \x01(\v2\x18.tapestry.wire.v1.BallotR\bpromised\x124\n" +
 	"\baccepted\x18\x02 \x01(\v2\x18.tapestry.wire.v1.BallotR\baccepted\x125\n" +
-	"\x05state\x18\x03 \x01(\v2\x1f.tapestry.wire.v1.RegisterStateR\x05state\"\xbc\x01\n" +
+	"\x05state\x18\x03 \x01(\v2\x1f.tapestry.wire.v1.RegisterStateR\x05state\x12\x18\n" +
+	"\amembers\x18\x04 \x01(\fR\amembers\"\xd6\x01\n" +
 	"\x0fRegisterRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x120\n" +
 	"\x06ballot\x18\x02 \x01(\v2\x18.tapestry.wire.v1.BallotR\x06ballot\x125\n" +
 	"\x05state\x18\x03 \x01(\v2\x1f.tapestry.wire.v1.RegisterStateR\x05state\x12,\n" +
-	"\x04next\x18\x04 \x01(\v2\x18.tapestry.wire.v1.BallotR\x04next\"c\n" +
+	"\x04next\x18\x04 \x01(\v2\x18.tapestry.wire.v1.BallotR\x04next\x12\x18\n" +
+	"\amembers\x18\x05 \x01(\fR\amembers\"c\n" +
 	"\rRegisterReply\x12\x18\n" +
 	"\arefused\x18\x01 \x01(\bR\arefused\x128\n" +
 	"\x06record\x18\x02 \x01(\v2 .tapestry.wire.v1.RegisterRecordR\x06record\"g\n" +
