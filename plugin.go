@@ -44,6 +44,8 @@ const leaveTimeout = 2 * time.Second
 // While the node meets another overlay, a lookup that finds nothing waits for up to 20 seconds
 // within its context.
 //
+// The node stores no register for other nodes until the program calls [Node.Register].
+//
 // Announcements expire after 48 hours, unless [WithProvideTTL] sets another time. The caller keeps
 // ownership of h, and must close the Routing first.
 func NewRouting(h host.Host, opts ...Option) (*Routing, error) {

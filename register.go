@@ -18,8 +18,9 @@ import (
 // totally ordered, and each call observes all calls that completed before it, even across crashes
 // and partitions. The register is unavailable while a majority of its members is unreachable.
 //
-// A member that has lost its datastore learns that from its neighbors. It does not vote until a
-// majority of the other members has restored its copy.
+// A member that restarts with its key and an empty datastore counts as unreachable until the other
+// members have restored its copy, which they do by themselves. Do not restore a member's datastore
+// from a backup.
 //
 // A Register follows all changes of the members. It is safe for concurrent use. Its methods have no
 // default timeout. If the deadline passes, the error matches [ErrUnknown], and an update may or may
@@ -36,6 +37,13 @@ type Register struct {
 // The first [Register.Update] creates the register. Until then, all callers must pass the same
 // members, and passing none fails with [ErrNotFound]. Once the register exists, its current members
 // are discovered automatically, including after [Register.SetMembers], and the argument is ignored.
+//
+// The creation waits until a lookup of the register ends as absent (docs/absence.md). It also waits
+// for a member that is down, unless the others have been its neighbors. If the two sides of a
+// partition nevertheless create the register with different members, calls on both fail from about
+// a minute after the partition has healed.
+//
+// A node of [NewRouting] becomes a member only after its own program has called Register.
 //
 // A register cannot be deleted. With an empty value, it takes about 200 bytes on each member.
 func (n *Node) Register(ctx context.Context, name string, members ...ID) (*Register, error) {

@@ -65,6 +65,9 @@ func (a *Acceptor) Answer(ctx context.Context, q *wire.RegisterRequest) (*wire.R
 			next.Promised = q.Next
 		}
 	}
+	if next.State == nil {
+		next.Members = q.Members
+	}
 	if err := a.save(ctx, q.Name, next); err != nil {
 		return nil, err
 	}

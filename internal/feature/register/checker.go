@@ -3,6 +3,7 @@ package register
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
@@ -25,6 +27,9 @@ const (
 	checkRetryInterval  = time.Second
 	checkTimeout        = 3 * time.Second
 	maxConcurrentChecks = 16
+	// A member looks its registers up rivalDelay apart, and then waits for rivalInterval.
+	rivalDelay    = time.Second
+	rivalInterval = time.Minute
 )
 
 // A checker reads the records that the other members have of this node's registers.
@@ -32,6 +37,7 @@ type checker struct {
 	service *Service
 	self    idspace.ID
 	wake    job.Signal
+	rivaled sync.Map // the names of the registers that exist twice
 
 	mu      sync.Mutex
 	members map[string][]idspace.ID // of each register that this node is a member of
@@ -74,9 +80,9 @@ func (c *checker) run(ctx context.Context) {
 		}
 		var calls errgroup.Group
 		calls.SetLimit(maxConcurrentChecks)
-		for id, names := range c.takeDue(all) {
+		for id, reads := range c.takeDue(all) {
 			calls.Go(func() error {
-				c.check(ctx, id, names)
+				c.check(ctx, id, reads)
 				return nil
 			})
 		}
@@ -84,33 +90,73 @@ func (c *checker) run(ctx context.Context) {
 	}
 }
 
-// takeDue returns the registers to read, by member.
-func (c *checker) takeDue(all bool) map[idspace.ID][]string {
+// takeDue returns the reads to send, by member.
+func (c *checker) takeDue(all bool) map[idspace.ID][]*wire.RegisterRequest {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	names := make(map[idspace.ID][]string)
+	reads := make(map[idspace.ID][]*wire.RegisterRequest)
 	for name, members := range c.members {
 		for _, id := range members {
 			if id != c.self && (all || c.due[id]) {
-				names[id] = append(names[id], name)
+				reads[id] = append(reads[id], &wire.RegisterRequest{Name: name, Members: wire.PackIDs(members)})
 			}
 		}
 	}
 	clear(c.due)
-	return names
+	return reads
 }
 
-// check reads the named records of one member, which makes it recover those that it has lost.
-func (c *checker) check(ctx context.Context, id idspace.ID, names []string) {
-	for failures := 0; len(names) > 0 && failures < checkAttempts && ctx.Err() == nil; {
+// check sends reads to one member, which makes it recover the records that it has lost.
+func (c *checker) check(ctx context.Context, id idspace.ID, reads []*wire.RegisterRequest) {
+	for failures := 0; len(reads) > 0 && failures < checkAttempts && ctx.Err() == nil; {
 		within, cancel := context.WithTimeout(ctx, checkTimeout)
-		_, err := c.service.send(within, id, &wire.RegisterRequest{Name: names[0]})
+		_, err := c.service.send(within, id, reads[0])
 		cancel()
 		if err == nil || errors.Is(err, ErrUnfit) {
-			names = names[1:]
+			reads = reads[1:]
 			continue
 		}
 		failures++
 		job.Sleep(ctx, checkRetryInterval)
 	}
+}
+
+// watchRivals finds the registers that were created twice, with different members, as can happen on
+// the two sides of a partition.
+func (c *checker) watchRivals(ctx context.Context) {
+	for job.Sleep(ctx, rivalInterval) {
+		c.mu.Lock()
+		registers := maps.Clone(c.members)
+		c.mu.Unlock()
+		for name, members := range registers {
+			servers, err := c.service.node.Locate(ctx, registerKey(name), everyServer)
+			twice := slices.ContainsFunc(servers, func(s env.Replica) bool { return !slices.Contains(members, s.Server) })
+			for range 2 { // One pass can see the members both before and after a change.
+				twice = twice && c.countMajorities(ctx, name, servers) > 1
+			}
+			if twice {
+				c.rivaled.Store(name, true)
+				logger.Errorw("this node does not vote on a register", "register", name, "error", errTwoRegisters)
+			} else if err == nil {
+				c.rivaled.Delete(name)
+			}
+			job.Sleep(ctx, rivalDelay)
+		}
+	}
+}
+
+// countMajorities returns the number of member sets that a majority of their own members holds to
+// be the only one. A single register never has two.
+func (c *checker) countMajorities(ctx context.Context, name string, servers []env.Replica) (n int) {
+	holders := make(map[string]int)
+	for _, server := range servers {
+		s := c.service.read(ctx, server.Server, name).GetState()
+		if members := wire.IDs(s.GetMembers()); len(s.GetNext()) == 0 && slices.Contains(members, server.Server) {
+			holders[string(s.Members)]++
+			if holders[string(s.Members)] == len(members)/2+1 {
+				n++
+			}
+		}
+	}
+	return n
 }

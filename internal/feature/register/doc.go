@@ -15,10 +15,10 @@
 // discovers a different member set restarts with that set, and one whose members do not respond
 // looks them up again (members.go).
 //
-// A [Member] wraps the Acceptor of a node. It detects through a [LogStore] on each neighbor that
-// the node has lost its records, and then abstains until the other members have restored them.
-// Members read each other's records, so that this also happens while a register is idle
-// (checker.go).
+// A [Member] wraps the Acceptor of a node. Without a state of a register, it abstains until the
+// other members have ruled out that it has voted with an earlier datastore, or have restored its
+// record (admission.go). Members read each other's records, so that this also happens while a
+// register is idle, and they stop voting on a register that exists twice (checker.go).
 //
 // Each update has a random ID, and the state lists the most recent IDs, so that an update with an
 // unknown outcome can be retried without being applied twice.

@@ -140,10 +140,13 @@ func (l *Leadership) renew(ctx context.Context) error {
 }
 
 // extend writes this lease's claim if expected accepts the current one. The new term is measured
-// from before the request, so the lease expires here first.
+// from before the claim is sent, so the lease expires here first.
 func (l *Leadership) extend(ctx context.Context, expected func(claim) bool) error {
-	until := time.Now().Add(l.term)
-	err := l.replace(ctx, claim{l.leader, l.fence, beatOf(l.term, l.last)}, expected)
+	var until time.Time
+	err := l.replace(ctx, claim{l.leader, l.fence, beatOf(l.term, l.last)}, func(current claim) bool {
+		until = time.Now().Add(l.term)
+		return expected(current)
+	})
 	if err == nil {
 		l.until.Store(&until)
 	}

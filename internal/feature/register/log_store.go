@@ -123,8 +123,9 @@ func (s *LogStore) logOf(p peer.ID) storedLog {
 }
 
 // Exchange keeps a signed vote log. If the signer's earlier log has registers that the new one
-// lacks, Exchange keeps and returns the earlier one instead.
-func (s *LogStore) Exchange(ctx context.Context, signed []byte) (earlier []byte, err error) {
+// lacks, Exchange keeps and returns the earlier one instead. Without persist, the log is kept
+// only in memory.
+func (s *LogStore) Exchange(ctx context.Context, signed []byte, persist bool) (earlier []byte, err error) {
 	signer, registers, err := openLog(s.network, signed)
 	if err != nil {
 		return nil, err
@@ -151,7 +152,7 @@ func (s *LogStore) Exchange(ctx context.Context, signed []byte) (earlier []byte,
 	s.mu.Lock()
 	s.logs[signer] = storedLog{slices.Clone(signed), registers}
 	s.mu.Unlock()
-	if s.store != nil {
+	if s.store != nil && persist {
 		k := datastore.NewKey(signer.String())
 		if err := errors.Join(s.store.Put(ctx, k, signed), s.store.Sync(ctx, k)); err != nil {
 			logger.Warnw("cannot persist a neighbor's vote log", "error", err) // It still serves until a restart.

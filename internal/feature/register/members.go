@@ -1,6 +1,7 @@
 package register
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,7 +25,11 @@ func (r *Register) Members(ctx context.Context) ([]idspace.ID, error) {
 
 // SetMembers replaces the members of the register.
 func (r *Register) SetMembers(ctx context.Context, members []idspace.ID) error {
-	if err := r.checkNewMembers(ctx, members); err != nil {
+	current, err := r.Read(ctx)
+	if err != nil {
+		return err
+	}
+	if err := r.checkNewMembers(ctx, current, members); err != nil {
 		return err
 	}
 	if err := r.lock(ctx); err != nil {
@@ -32,7 +37,7 @@ func (r *Register) SetMembers(ctx context.Context, members []idspace.ID) error {
 	}
 	defer r.awaitAdvertised(ctx)
 	defer r.unlock()
-	_, err := r.update(ctx, func(s *wire.RegisterState) error {
+	_, err = r.update(ctx, func(s *wire.RegisterState) error {
 		s.Next = wire.PackIDs(members)
 		return nil
 	})
@@ -55,13 +60,13 @@ const newMemberTimeout = 5 * time.Second
 
 // checkNewMembers checks that a majority of members can vote. A change of members cannot be taken
 // back without that majority. The check is a prepare request with the lowest ballot, which makes a
-// node without a record persist one, and has no other effect.
-func (r *Register) checkNewMembers(ctx context.Context, members []idspace.ID) error {
+// node without a record obtain one from the members of current, and has no other effect.
+func (r *Register) checkNewMembers(ctx context.Context, current *wire.RegisterState, members []idspace.ID) error {
 	within, cancel := context.WithTimeout(ctx, newMemberTimeout)
 	defer cancel()
 	sets := [][]idspace.ID{members}
-	lowest := &wire.Ballot{By: make([]byte, idspace.Size)}
-	answers, waiting := r.broadcast(within, sets, &wire.RegisterRequest{Name: r.name, Ballot: lowest})
+	q := &wire.RegisterRequest{Name: r.name, Ballot: lowestBallot, Members: wire.PackIDs(distinct(r.memberSets(current)))}
+	answers, waiting := r.broadcast(within, sets, q)
 	fit, errs := make(map[idspace.ID]bool), []error{ErrNewMembers}
 	expiry := overlay.Expiry(ctx)
 	for ; waiting > 0 && !majorities(sets, fit); waiting-- {
@@ -101,28 +106,46 @@ const (
 var errMembersChanged = errors.New("the members have changed")
 
 // Discover learns the members of the register from the first node that advertises it, and reports
-// whether there is one. From then on, the proposer calls discover whenever its members do not
-// respond. Discover must be called before any other method.
-func (r *Register) Discover(ctx context.Context, discover DiscoverFunc) (found bool, err error) {
-	r.discover = discover
+// whether there is one. It must not run concurrently with another method.
+func (r *Register) Discover(ctx context.Context) (found bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	err = discover(ctx, r.name, func(record *wire.RegisterRecord) {
+	err = r.discover(ctx, r.name, func(record *wire.RegisterRecord) {
 		r.hint(record)
 		cancel()
 	})
 	for len(r.hints) > 0 {
 		r.Learn(<-r.hints)
 	}
+	if errors.Is(err, overlay.ErrNotFound) && !errors.As(err, new(*overlay.SilentError)) {
+		r.absentAt = time.Now()
+	}
 	r.unfound = r.known == nil
 	return !r.unfound, err
+}
+
+// checkAbsent fails if the proposer knows no state, and the register may exist on other members
+// than those that the caller has named.
+func (r *Register) checkAbsent(ctx context.Context) error {
+	if r.known != nil || r.discover == nil || time.Since(r.absentAt) < discoverTimeout {
+		return nil
+	}
+	found, err := r.Discover(ctx)
+	switch {
+	case found:
+		return errMembersChanged
+	case time.Since(r.absentAt) < discoverTimeout:
+		return nil
+	}
+	job.Sleep(ctx, discoverInterval)
+	return fmt.Errorf("the register is not created, because it may exist on nodes that do not respond: %v", cmp.Or(err, overlay.ErrUnknown))
 }
 
 // awaitAdvertised waits until other nodes can discover a register that has just been created.
 // Members hold back their reply to the check of new members until they have advertised it.
 func (r *Register) awaitAdvertised(ctx context.Context) {
 	if s := r.created.Load(); s != nil {
-		_ = r.checkNewMembers(ctx, wire.IDs(s.Members)) // The change has succeeded in any case.
+		_ = r.checkNewMembers(ctx, s, wire.IDs(s.Members)) // The change has succeeded in any case.
 		r.created.Store(nil)
 	}
 }

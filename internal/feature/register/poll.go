@@ -22,6 +22,7 @@ type response struct {
 
 // poll sends q to all members of sets. It returns nil once a majority of each set has agreed.
 func (r *Register) poll(ctx context.Context, sets [][]idspace.ID, q *wire.RegisterRequest) error {
+	q.Members = wire.PackIDs(distinct(sets))
 	answers, waiting := r.broadcast(ctx, sets, q)
 	// A member is eligible unless it has returned ErrUnfit.
 	agreed, eligible := make(map[idspace.ID]bool), make(map[idspace.ID]bool)
@@ -74,9 +75,7 @@ func (r *Register) poll(ctx context.Context, sets [][]idspace.ID, q *wire.Regist
 // broadcast sends q once to each distinct member of sets, and returns the number of members. The
 // requests continue after the caller returns, so that slow members also receive q.
 func (r *Register) broadcast(ctx context.Context, sets [][]idspace.ID, q *wire.RegisterRequest) (answers <-chan response, members int) {
-	all := slices.Concat(sets...)
-	slices.SortFunc(all, idspace.Compare)
-	all = slices.Compact(all)
+	all := distinct(sets)
 	to := make(chan response, len(all))
 	for _, member := range all {
 		if !r.spawn(func(stopped context.Context) {
@@ -93,6 +92,11 @@ func (r *Register) broadcast(ctx context.Context, sets [][]idspace.ID, q *wire.R
 		}
 	}
 	return to, len(all)
+}
+
+// distinct returns the members of all sets, sorted.
+func distinct(sets [][]idspace.ID) []idspace.ID {
+	return slices.Compact(slices.SortedFunc(slices.Values(slices.Concat(sets...)), idspace.Compare))
 }
 
 // detached returns a context that has ctx's deadline but ignores its cancellation.
@@ -123,7 +127,7 @@ func majorities(sets [][]idspace.ID, agreed map[idspace.ID]bool) bool {
 // has accepted the same ballot, and nil otherwise.
 func (r *Register) fastRead(ctx context.Context) *wire.RegisterState {
 	sets := r.memberSets(r.known)
-	answers, waiting := r.broadcast(ctx, sets, &wire.RegisterRequest{Name: r.name})
+	answers, waiting := r.broadcast(ctx, sets, &wire.RegisterRequest{Name: r.name, Members: wire.PackIDs(distinct(sets))})
 	records, replied := make(map[idspace.ID]*wire.RegisterRecord), make(map[idspace.ID]bool)
 	began, giveUp, slow := time.Now(), (<-chan time.Time)(nil), time.NewTicker(slowRound)
 	defer slow.Stop()
@@ -139,6 +143,7 @@ func (r *Register) fastRead(ctx context.Context) *wire.RegisterState {
 			waiting--
 			if a.err == nil {
 				records[a.member], replied[a.member] = a.reply.Record, true
+				r.Learn(a.reply.Record)
 			}
 		case <-giveUp:
 			return nil

@@ -9,10 +9,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
-	"google.golang.org/protobuf/proto"
 )
 
 // ErrIndeterminate reports that too few members replied in time, so an update may or may not have
@@ -53,6 +54,7 @@ type Register struct {
 
 	turn     chan struct{}       // mutex that serializes calls
 	unfound  bool                // Discover has found nothing, and no state has been accepted since
+	absentAt time.Time           // when a lookup last ended as absent
 	known    *wire.RegisterState // state with the highest ballot seen, or nil
 	ballot   *wire.Ballot        // ballot of known
 	highest  uint64              // highest ballot number seen
@@ -85,7 +87,7 @@ func (r *Register) Read(ctx context.Context) (*wire.RegisterState, error) {
 	}
 	defer r.awaitAdvertised(ctx)
 	defer r.unlock()
-	if s := r.fastRead(ctx); s != nil {
+	if s := r.fastRead(ctx); s != nil && r.checkAbsent(ctx) == nil {
 		return s, nil
 	}
 	return r.change(ctx, func(s *wire.RegisterState) error { return nil })
@@ -225,17 +227,32 @@ func backOff(ctx context.Context, try int) bool {
 	return job.Sleep(ctx, rand.N(limit)) && ctx.Err() == nil
 }
 
+// lowestBallot makes a member create a record, and binds it to nothing.
+var lowestBallot = &wire.Ballot{By: make([]byte, idspace.Size)}
+
 // prepare returns the latest state, and a ballot that a quorum of its members has promised.
 func (r *Register) prepare(ctx context.Context) (*wire.RegisterState, *wire.Ballot, error) {
 	if b := r.promised; b != nil {
 		r.promised, r.committedBallot = nil, b
 		return r.known, b, nil
 	}
+	if r.highest == 0 { // Members are admitted more easily before any of them has made a promise.
+		if err := r.poll(ctx, r.memberSets(nil), &wire.RegisterRequest{Name: r.name, Ballot: lowestBallot}); err != nil {
+			return nil, nil, err
+		}
+	}
 	for {
 		r.highest++
 		ballot := &wire.Ballot{Number: r.highest, By: r.by}
 		asked := r.memberSets(r.known)
 		err := r.poll(ctx, asked, &wire.RegisterRequest{Name: r.name, Ballot: ballot})
+		if err == nil && r.known == nil {
+			// A member may lose its disk before the others receive the request. The second request
+			// shows that a majority has held the promise at the same time.
+			if err = r.checkAbsent(ctx); err == nil {
+				err = r.poll(ctx, asked, &wire.RegisterRequest{Name: r.name, Ballot: ballot})
+			}
+		}
 		if !sameSets(asked, r.memberSets(r.known)) || compare(r.ballot, ballot) > 0 {
 			continue // Retry: the members have changed, or a higher ballot has been accepted.
 		}

@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/crypto"
@@ -42,11 +43,15 @@ type Service struct {
 	key       crypto.PrivKey // signs the vote log
 	logs      *LogStore
 	member    *Member // nil without a datastore
+	// inUse is false on a node of NewRouting until its program opens a register. Such a node takes no
+	// new register, and persists no vote log of another node.
+	inUse atomic.Bool
 }
 
 // OpenService returns a Service with the state that an earlier run has persisted.
 func OpenService(ctx context.Context, n *overlay.Node, p *publisher.Publisher) (s *Service, err error) {
 	s = &Service{Elections: newElections(n.Self), node: n, publisher: p, key: n.Host.Key()}
+	s.inUse.Store(!n.Standalone)
 	s.logs, err = openLogStore(ctx, n.Store, n.StoreKey("votes"), n.Network, s.isNeighbor)
 	if err == nil && n.Store != nil && s.key != nil { // n.Start reports a missing key.
 		s.member, err = openMember(ctx, s)
@@ -81,14 +86,14 @@ func (s *Service) NeighborChanged(id idspace.ID) {
 // Open returns a proposer for a register. members are used if the register does not exist yet.
 func (s *Service) Open(ctx context.Context, name string, members []idspace.ID) (*Register, error) {
 	const op = "register"
-	send := s.sendShared
-	if len(members) == 1 {
-		send = s.send
+	if !s.inUse.Swap(true) && s.member != nil {
+		s.member.votes.wake.Notify()
 	}
-	r := New(name, slices.Clone(members), send, s.node.Spawn)
+	r := New(name, slices.Clone(members), s.send, s.node.Spawn)
+	r.discover = s.discover
 	var found bool
 	err := s.Call(ctx, op, func(ctx context.Context) (err error) {
-		found, err = r.Discover(ctx, s.discover)
+		found, err = r.Discover(ctx)
 		return err
 	})
 	switch {
@@ -159,8 +164,15 @@ func (s *Service) handleRequest(ctx context.Context, in overlay.Inbound) ([]byte
 	return wire.Pack(a), nil
 }
 
+// handleVoteLog keeps the sender's log. An empty message is a request for this node's own.
 func (s *Service) handleVoteLog(ctx context.Context, in overlay.Inbound) ([]byte, error) {
-	return s.logs.Exchange(ctx, in.Payload)
+	switch {
+	case len(in.Payload) > 0:
+		return s.logs.Exchange(ctx, in.Payload, s.inUse.Load())
+	case s.member == nil:
+		return nil, nil
+	}
+	return s.member.votes.log().MarshalRecord()
 }
 
 // send retransmits the request until the member replies.
@@ -172,7 +184,12 @@ func (s *Service) send(ctx context.Context, member idspace.ID, q *wire.RegisterR
 		return s.answer(ctx, q)
 	}
 	d, err := s.node.Send(ctx, "register", &env.SendRequest{Key: member, Exact: true, Repeat: true, App: App, Payload: wire.Pack(q)})
-	if errors.Is(err, overlay.HandlerError(errNoDatastore.Error())) || errors.Is(err, overlay.HandlerError(ErrLost.Error())) || errors.Is(err, overlay.ErrNotJoined) {
+	for _, unfit := range []error{errNoDatastore, ErrLost, errTwoRegisters} {
+		if errors.Is(err, overlay.HandlerError(unfit.Error())) {
+			return nil, unfit
+		}
+	}
+	if errors.Is(err, overlay.ErrNotJoined) {
 		err = fmt.Errorf("%w: %w", ErrUnfit, err)
 	}
 	if err != nil {
@@ -181,35 +198,31 @@ func (s *Service) send(ctx context.Context, member idspace.ID, q *wire.RegisterR
 	return wire.Unpack(d.Reply, new(wire.RegisterReply))
 }
 
-var errAlone = errors.New("this node has no neighbor to confirm that it has not voted on the register before")
-
-// sendShared is send for a register that has other members. A node that has lost its datastore and
-// started an overlay of its own has no log holders, and must not take such a register for a new
-// one.
-func (s *Service) sendShared(ctx context.Context, member idspace.ID, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
-	if member == s.node.Self && s.member != nil && !s.member.Has(q.Name) && s.node.State() != overlay.StateNew && !s.node.P2P.IsClient() {
-		if live, _ := s.logHolders(); len(live) == 0 {
-			return nil, errAlone
-		}
-	}
-	return s.send(ctx, member, q)
-}
-
 // memberQueryTimeout bounds the query of a node that advertises a register.
 const memberQueryTimeout = 3 * time.Second
+
+// read returns a node's record of a register, or nil if the node does not reply.
+func (s *Service) read(ctx context.Context, id idspace.ID, name string) *wire.RegisterRecord {
+	ctx, cancel := context.WithTimeout(ctx, memberQueryTimeout)
+	defer cancel()
+	if a, err := s.send(ctx, id, &wire.RegisterRequest{Name: name}); err == nil {
+		return a.Record
+	}
+	return nil
+}
+
+// everyServer is the lookup for the nodes that advertise a register.
+var everyServer = overlay.Lookup{All: true, Limit: math.MaxInt}
 
 // discover is a DiscoverFunc.
 func (s *Service) discover(ctx context.Context, name string, found func(*wire.RegisterRecord)) error {
 	var queries sync.WaitGroup
 	defer queries.Wait()
-	return s.node.LocateEach(ctx, registerKey(name), overlay.Lookup{All: true, Limit: math.MaxInt}, func(members []env.Replica) bool {
+	return s.node.LocateEach(ctx, registerKey(name), everyServer, func(members []env.Replica) bool {
 		for _, m := range members {
 			queries.Go(func() {
-				ctx, cancel := context.WithTimeout(ctx, memberQueryTimeout)
-				defer cancel()
-				a, err := s.send(ctx, m.Server, &wire.RegisterRequest{Name: name})
-				if err == nil && a.Record.State != nil {
-					found(a.Record)
+				if record := s.read(ctx, m.Server, name); record.GetState() != nil {
+					found(record)
 				}
 			})
 		}

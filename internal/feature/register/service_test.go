@@ -10,6 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ipfs/go-datastore"
+	"github.com/ipfs/go-datastore/query"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
@@ -40,13 +43,16 @@ func check(t *testing.T, err error) {
 	}
 }
 
-func openAt(t *testing.T, at *nodetest.Member, members ...*nodetest.Member) *tapestry.Register {
-	t.Helper()
-	var ids []tapestry.ID
+func idsOf(members []*nodetest.Member) (ids []tapestry.ID) {
 	for _, m := range members {
 		ids = append(ids, m.ID())
 	}
-	r, err := at.Register(t.Context(), "register", ids...)
+	return ids
+}
+
+func openAt(t *testing.T, at *nodetest.Member, members ...*nodetest.Member) *tapestry.Register {
+	t.Helper()
+	r, err := at.Register(t.Context(), "register", idsOf(members)...)
 	check(t, err)
 	return r
 }
@@ -218,5 +224,63 @@ func TestLeadershipPassesOnWhenTheLeaderCloses(t *testing.T) {
 		if first.Context().Err() == nil || second.Fence() <= first.Fence() {
 			t.Errorf("fence %d follows %d, whose context has the error %v", second.Fence(), first.Fence(), first.Context().Err())
 		}
+	})
+}
+
+// Two of the members have never met the third, so they cannot rule out that it has the register.
+func TestCreationWaitsForAMemberThatNobodyHasMet(t *testing.T) {
+	withCluster(t, 2, func(t *testing.T, c *nodetest.Cluster) {
+		first, late := c.Live[0], c.Live[1]
+		c.Shutdown(late)
+		second := c.Add()
+		r := openAt(t, first, first, second, late)
+		if err := write(t, r, "early"); !errors.Is(err, tapestry.ErrUnknown) {
+			t.Fatalf("without the third member: %v", err)
+		}
+		late = c.Restart(late, late.Disk)
+		check(t, write(t, r, "value"))
+		c.Shutdown(late)
+		expectValue(t, r, "value")
+	})
+}
+
+// What the members know of each other survives restarts.
+func TestMemberThatMissedTheCreationVotesAtOnce(t *testing.T) {
+	withCluster(t, 4, func(t *testing.T, c *nodetest.Cluster) {
+		members, late := c.Live[:3], c.Live[2]
+		c.Shutdown(late)
+		r := openAt(t, c.Live[2], members...)
+		check(t, write(t, r, "value"))
+		c.Shutdown(members[0])
+		c.Restart(late, late.Disk)
+		expectValue(t, r, "value")
+		check(t, write(t, r, "next"))
+	})
+}
+
+func TestRouterStoresRegistersOnlyIfItsProgramUsesThem(t *testing.T) {
+	withCluster(t, 1, func(t *testing.T, c *nodetest.Cluster) {
+		disk := nodetest.NewDisk()
+		router, err := tapestry.NewRouting(c.Net.Host(), tapestry.WithDatastore(disk), tapestry.WithSeeds(tapestry.SeedList(nodetest.Seeds(c.Live[0].Host))))
+		check(t, err)
+		defer router.Close()
+		time.Sleep(20 * time.Second) // bubble: started by withCluster
+		own, err := c.Live[0].Register(t.Context(), "own", c.Live[0].ID())
+		check(t, err)
+		check(t, write(t, own, "value"))
+		r, err := c.Live[0].Register(t.Context(), "foreign", router.Node().ID())
+		check(t, err)
+		if err := write(t, r, "value"); !nodetest.ErrorContains(err, "NewRouting") {
+			t.Errorf("before the program uses registers: %v", err)
+		}
+		for e, err := range datastore.QueryIter(t.Context(), disk, query.Query{}) {
+			check(t, err)
+			if strings.Contains(e.Key, "/registers/") || strings.Contains(e.Key, "/votes/") {
+				t.Errorf("the router stores %s", e.Key)
+			}
+		}
+		_, err = router.Node().Register(t.Context(), "own")
+		check(t, err)
+		check(t, write(t, r, "value"))
 	})
 }

@@ -29,6 +29,7 @@ type votes struct {
 	service *Service
 	group   *job.Group
 	wake    job.Signal
+	first   *firstLogs
 
 	mu        sync.Mutex
 	registers map[uint64]bool // hashes of the names; only grows
@@ -38,6 +39,7 @@ type votes struct {
 // holderState is what a member knows about one holder.
 type holderState struct {
 	responded bool          // the holder has responded in this run, so its log has been merged
+	asked     bool          // the holder has been asked for its own log
 	has       int           // size of the log that the holder has
 	exchange  chan struct{} // not nil during an exchange, and closed at its end
 }
@@ -66,11 +68,9 @@ func (v *votes) neighborChanged(id idspace.ID) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if h := v.holders[id]; h != nil {
-		h.has = 0
+		h.has, h.asked = 0, false
 	}
-	if len(v.registers) > 0 {
-		v.wake.Notify()
-	}
+	v.wake.Notify()
 }
 
 var errNoHolders = errors.New("too few neighbors have confirmed that this node has not voted on the register before")
@@ -140,6 +140,10 @@ func (v *votes) startExchanges(holders []idspace.ID, needs func(*holderState) bo
 			h = new(holderState)
 			v.holders[id] = h
 		}
+		if !h.asked && v.service.inUse.Load() {
+			h.asked = true
+			v.group.Go(func() { v.first.request(v.group.Context(), id, holders) })
+		}
 		if !needs(h) {
 			continue
 		}
@@ -164,7 +168,7 @@ func (v *votes) exchange(id idspace.ID, h *holderState) {
 	if err == nil && v.mergeSigned(earlier) {
 		// This node has lost registers. It must remember that, even if its neighbors forget.
 		if signed, _, err := v.sign(); err == nil {
-			_, _ = v.service.logs.Exchange(ctx, signed) // cannot fail for this node's own log
+			_, _ = v.service.logs.Exchange(ctx, signed, true) // cannot fail for this node's own log
 		}
 	}
 	v.mu.Lock()
@@ -185,11 +189,15 @@ func (v *votes) mergeSigned(signed []byte) (grown bool) {
 	return err == nil && signer.MatchesPrivateKey(v.service.key) && v.merge(registers)
 }
 
+func (v *votes) log() *voteLog {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return &voteLog{v.service.node.Network, slices.Sorted(maps.Keys(v.registers))}
+}
+
 // sign returns the signed log, and the number of its registers.
 func (v *votes) sign() (signed []byte, size int, err error) {
-	v.mu.Lock()
-	l := &voteLog{v.service.node.Network, slices.Sorted(maps.Keys(v.registers))}
-	v.mu.Unlock()
+	l := v.log()
 	envelope, err := record.Seal(l, v.service.key)
 	if err != nil {
 		return nil, 0, err
