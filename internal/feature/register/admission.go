@@ -102,6 +102,8 @@ const (
 	// time between two.
 	recoveryTimeout  = 10 * time.Second
 	recoveryInterval = 2 * time.Second
+	// recoveryAttempts follow one request. Two members that recover together can obstruct each other.
+	recoveryAttempts = 3
 	// recoveryLead is how far a recovery's ballot is ahead of the known ones. It must exceed those of
 	// all rounds in progress, which may count on promises that this node has forgotten.
 	recoveryLead = 1 << 20
@@ -114,11 +116,14 @@ func (m *Member) startRecovery(name string, members []idspace.ID, voted bool) er
 	}
 	m.group.Go(func() {
 		defer m.recovering.Delete(name)
-		ctx, cancel := context.WithTimeout(m.group.Context(), recoveryTimeout)
-		defer cancel()
-		if err := m.recover(ctx, name, members, voted); err != nil {
+		for range recoveryAttempts {
+			ctx, cancel := context.WithTimeout(m.group.Context(), recoveryTimeout)
+			err := m.recover(ctx, name, members, voted)
+			cancel()
+			if err == nil || !job.Sleep(m.group.Context(), recoveryInterval) {
+				return
+			}
 			logger.Warnw("this node may have lost its record of a register, and does not vote on it", "register", name, "recovery", err)
-			job.Sleep(m.group.Context(), recoveryInterval)
 		}
 	})
 	return ErrLost
