@@ -183,6 +183,7 @@ func TestRegisterContentionWithDeadMember(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, Latency: func(int, int) time.Duration { return 10 * time.Millisecond }})
 		nodes := nodetest.Greeters(t, net.Hosts(6), tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())))
 		members := []tapestry.ID{nodes[0].ID(), nodes[1].ID(), nodes[5].ID()}
+		time.Sleep(3 * time.Second) // A register is created without a member only if the others have met it.
 		net.Crash(5)
 		time.Sleep(10 * time.Second)
 		const each = 10
