@@ -81,7 +81,7 @@ func (u *request) serverOf(e representation) server { return server{u.Target.Hos
 // checkHead serves this host's copy if the origin confirms it, and reports whether it has. A GET
 // would bring each host a new version from the origin, although a peer may have that.
 func (u *request) checkHead() bool {
-	u.sentHead = true
+	u.phase = sentHead
 	ctx, cancel := context.WithTimeout(u.Context(), headTimeout)
 	defer cancel()
 	r := u.send(ctx, http.MethodHead)
@@ -211,7 +211,7 @@ func (u *request) serveConfirmed(old representation, resp *http.Response, sent t
 		return origin.ErrUncacheable
 	}
 	e.Validator, e.WeakTag, e.Digest, e.peer = old.Validator, old.WeakTag, old.Digest, old.peer
-	if u.hasCredentials {
+	if u.hasCredentials() {
 		u.CopyHeader(u.w.Header(), http.Header{"Set-Cookie": resp.Header["Set-Cookie"]})
 	}
 	if e.Digest == "" {

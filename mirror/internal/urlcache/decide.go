@@ -22,6 +22,17 @@ const (
 	serveStale                 // the origin has failed
 )
 
+// A phase is the latest step that a request has taken before its check. It may skip any.
+type phase int
+
+const (
+	began  phase = iota
+	queued       // it has the turn, or has stopped waiting for it
+	sentHead
+	askedPeers
+	awaitedElected
+)
+
 // A situation is what a request knows.
 type situation struct {
 	method       string
@@ -38,7 +49,9 @@ type situation struct {
 	noHead   bool // the origin has recently refused a HEAD, or been slow at one
 	down     bool // its latest reply was a failure, so no host is likely to get a body
 
-	hadTurn, sentHead, askedPeers, awaitedElected, failed bool
+	phase   phase
+	hasTurn bool
+	failed  bool // the origin has failed for this request
 }
 
 // decide returns the next step of a request.
@@ -58,17 +71,17 @@ func decide(s situation) action {
 		return serveFresh
 	case usable && s.latest.time.After(s.arrived): // An earlier check may name a replaced version.
 		return serveChecked
-	case shared && !s.hadTurn:
+	case shared && s.phase < queued:
 		return awaitTurn
-	case checkable && s.private && shared && !s.sentHead && !s.noHead:
+	case checkable && s.private && shared && s.phase < sentHead && !s.noHead:
 		return checkHead
 	case checkable && !shared:
 		return check
 	case held && !checkable && s.latest.Lifetime == 0 && lifetime == 0: // Every request needs the origin's body.
 		return check
-	case s.private && !s.askedPeers && !s.unshared:
+	case s.private && s.phase < askedPeers && !s.unshared:
 		return askPeers
-	case s.private && !s.awaitedElected && shared && !(s.down && usable):
+	case s.private && s.hasTurn && s.phase < awaitedElected && shared && !(s.down && usable):
 		return awaitElected
 	}
 	return check

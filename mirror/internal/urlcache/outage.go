@@ -100,7 +100,7 @@ func (u *request) serveStale() bool {
 	if u.Method == http.MethodHead {
 		u.add(load(c.Records, u.headName()))
 	}
-	if u.usesPeers() && (!u.askedPeers || u.latest().Digest == "") {
+	if u.usesPeers() && (u.phase < askedPeers || u.latest().Digest == "") {
 		u.askPeers()
 	}
 	if u.usesPeers() && u.Method == http.MethodHead {
@@ -110,7 +110,7 @@ func (u *request) serveStale() bool {
 		known: u.known, pinned: u.pinned(), header: u.whole, ranged: u.Header.Get("Range") != "", withheld: u.withheld != nil,
 		now: time.Now(), ttl: c.TTL, offline: c.Offline,
 	}) {
-		if u.lends && e.Status != http.StatusOK { // The origin might have accepted the password.
+		if u.role == lending && e.Status != http.StatusOK { // The origin might have accepted the password.
 			return false
 		}
 		if err := u.serve(e, stale); err == nil {
@@ -123,7 +123,7 @@ func (u *request) serveStale() bool {
 	}
 	// A host that the origin has not asked for the password has got its response without it.
 	isOwn := func(e representation) bool { return !e.borrowed && (e.Status != http.StatusOK || u.selects(e)) }
-	if !u.challenged || slices.ContainsFunc(u.known, isOwn) {
+	if u.role != challenged || slices.ContainsFunc(u.known, isOwn) {
 		return false
 	}
 	return u.serveStaleAs(u.withoutPassword())
@@ -142,7 +142,10 @@ func (u *request) serveStaleAs(r Request) bool {
 	if err != nil {
 		return false
 	}
-	other.failure, other.lends = u.failure, u.challenged
+	other.failure = u.failure
+	if u.role == challenged {
+		other.role = lending
+	}
 	other.recall()
 	served := other.serveStale()
 	u.missing = append(u.missing, other.missing...)

@@ -55,7 +55,7 @@ const maxReplay = 16 << 20
 // Serve responds as the origin would. It returns an error only if it has written nothing.
 func (c *Cache) Serve(w http.ResponseWriter, r Request) error {
 	if !MayBeForOther(r.Request) || r.Proxied {
-		return c.serve(w, r, nil, false)
+		return c.serve(w, r, nil, ordinary)
 	}
 	p, err := c.Gate.Identify(r.Context(), "any origin", r.Header.Get("Authorization"))
 	if err != nil {
@@ -63,8 +63,10 @@ func (c *Cache) Serve(w http.ResponseWriter, r Request) error {
 	}
 	r.challenge = challenge{r.Target.Scheme + "://" + r.Target.Host, responses.Key{Method: "OWNER"}.For(string(p))}
 	_, isForOther := c.otherOwner(r.challenge)
-	mayWithhold := !c.Gate.GetsPasswords(r.Target)
-	if mayWithhold && (isForOther || !c.challenged.Has(r.challenge)) {
+	if c.Gate.GetsPasswords(r.Target) {
+		return c.serve(w, r, nil, ordinary)
+	}
+	if isForOther || !c.challenged.Has(r.challenge) {
 		body, err := io.ReadAll(io.LimitReader(r.Body, maxReplay))
 		if err != nil {
 			return err
@@ -72,7 +74,7 @@ func (c *Cache) Serve(w http.ResponseWriter, r Request) error {
 		anonymous := r.withoutPassword()
 		anonymous.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body), r.Body))
 		r.Body = io.NopCloser(bytes.NewReader(body))
-		if err := c.serve(w, anonymous, &r, false); err != errChallenged {
+		if err := c.serve(w, anonymous, &r, ordinary); err != errChallenged {
 			return err
 		}
 		if len(body) == maxReplay {
@@ -80,7 +82,7 @@ func (c *Cache) Serve(w http.ResponseWriter, r Request) error {
 			return nil
 		}
 	}
-	return c.serve(w, r, nil, mayWithhold)
+	return c.serve(w, r, nil, challenged)
 }
 
 func (r Request) withoutPassword() Request {
@@ -89,12 +91,12 @@ func (r Request) withoutPassword() Request {
 	return r
 }
 
-func (c *Cache) serve(w http.ResponseWriter, r Request, withheld *Request, challenged bool) error {
+func (c *Cache) serve(w http.ResponseWriter, r Request, withheld *Request, role role) error {
 	u, err := c.newRequest(w, r)
 	if err != nil {
 		return err
 	}
-	u.withheld, u.challenged = withheld, challenged
+	u.withheld, u.role = withheld, role
 	return u.run()
 }
 
@@ -102,7 +104,7 @@ func (c *Cache) serve(w http.ResponseWriter, r Request, withheld *Request, chall
 // it has.
 func (u *request) explainRefusal(resp *http.Response) (_ bool, err error) {
 	host, status := u.Target.Host, resp.StatusCode
-	if status == http.StatusNotFound && !u.hasCredentials && u.cache.Gate.GetsPasswords(u.Target) {
+	if status == http.StatusNotFound && !u.hasCredentials() && u.cache.Gate.GetsPasswords(u.Target) {
 		u.advise(status, "the client has sent no password for the private origin "+host+"; it must look that up by the mirror's address")
 	}
 	asks, isRedirect := status == http.StatusUnauthorized, resp.Header.Get("Location") != "" && status/100 == 3

@@ -42,7 +42,7 @@ func (u *request) receive(resp *http.Response, e representation) error {
 	if e.Status == 0 || (e.Status == http.StatusOK && !e.isReusable()) {
 		c.unshared.Put(u.name, struct{}{})
 	}
-	if !u.hasCredentials && (e.isReusable() || e.Status == http.StatusNotFound) {
+	if !u.hasCredentials() && (e.isReusable() || e.Status == http.StatusNotFound) {
 		resp.Header.Del("Set-Cookie") // A client that returns it has a credential, and so a cache of its own.
 	}
 	how := treat(u.Request.Request, resp.StatusCode, e)

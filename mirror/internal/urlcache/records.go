@@ -114,7 +114,7 @@ func (u *request) remember(e representation) {
 	}
 	if d, err := blobs.ParseDigest(e.Digest); err == nil {
 		c.Gate.Grant(d, provenance.Grant{Origin: u.scope(), Scope: u.scope(), Principal: u.principal, Time: e.time})
-		if u.hasCredentials && httpcache.Impersonal(e.Header) {
+		if u.hasCredentials() && httpcache.Impersonal(e.Header) {
 			u.store(u.nameOf(publicRecord, u.anonymous, ""), e)
 		}
 	}
@@ -189,7 +189,7 @@ func (u *request) latest() (latest representation) {
 // borrowable returns the names of the public responses that a client with credentials may check.
 func (u *request) borrowable() []blobs.Digest {
 	latest := u.latest()
-	if !u.hasCredentials || (latest.hasBody() && !latest.borrowed) {
+	if !u.hasCredentials() || (latest.hasBody() && !latest.borrowed) {
 		return nil
 	}
 	return []blobs.Digest{u.nameOf(publicRecord, u.anonymous, ""), u.nameOf(resourceRecord, u.anonymous, "")}
@@ -237,7 +237,7 @@ func (u *request) learner(borrowed bool) func(peer.AddrInfo, []byte) bool {
 
 // askPeers adds the records of peers to the known responses.
 func (u *request) askPeers() {
-	u.askedPeers = true
+	u.phase = askedPeers
 	u.ask(false, u.name)
 	u.ask(false, u.ownVariants()...)
 	u.ask(true, u.borrowable()...)

@@ -50,7 +50,7 @@ func (u *request) note(e representation) {
 	case origin.Missing(failure), origin.Denied(failure):
 		// The grant also applies to requests by digest. On a full disk, Revoke may need the file of
 		// the stored response, so it comes first.
-		hasLostRecord := !existed && u.hasCredentials && u.cache.Gate.HasGrant(u.scope(), u.client)
+		hasLostRecord := !existed && u.hasCredentials() && u.cache.Gate.HasGrant(u.scope(), u.client)
 		if (stored.Status == http.StatusOK || hasLostRecord) && u.principal == u.client {
 			u.cache.Gate.Revoke(u.scope(), u.client, e.time)
 		}

@@ -66,10 +66,10 @@ func (u *request) describe(resp *http.Response, t time.Time) representation {
 		return representation{time: t}
 	}
 	e := representation{
-		Status: resp.StatusCode, Header: httpcache.EndToEnd(resp.Header), Target: targetOf(resp.Request), Size: resp.ContentLength, time: t, Credentialed: u.hasCredentials, Format: recordFormat,
+		Status: resp.StatusCode, Header: httpcache.EndToEnd(resp.Header), Target: targetOf(resp.Request), Size: resp.ContentLength, time: t, Credentialed: u.hasCredentials(), Format: recordFormat,
 		Validator: httpcache.Validator(resp.Header), WeakTag: httpcache.WeakTag(resp.Header), Variant: httpcache.Variant(u.whole, resp.Header),
 	}
-	if age, lifetime := httpcache.Freshness(resp.Header); e.Target == "" && !u.hasCredentials && age < lifetime {
+	if age, lifetime := httpcache.Freshness(resp.Header); e.Target == "" && !u.hasCredentials() && age < lifetime {
 		e.Age, e.Lifetime = age, lifetime
 	}
 	e.Header.Del("Content-Length")

@@ -19,30 +19,36 @@ type request struct {
 	whole    http.Header // the client's, without ranges and preconditions
 	withheld *Request    // the same with its password, if that is not sent
 	arrived  time.Time
-	// challenged means that the password is sent only because the origin has asked for it.
-	challenged bool
-	lends      bool // it looks for an anonymous response on behalf of such a request
+	role     role
 
-	hasCredentials bool
 	// client stands for the Authorization, principal for all credentials and the query, and anonymous
 	// for the query.
 	client, principal, anonymous provenance.Principal
 	name                         blobs.Digest // of the latest response to the principal
 
-	known                                         []representation
-	turn                                          chan struct{} // nil unless it is this request's turn
-	hadTurn, sentHead, askedPeers, awaitedElected bool
-	lost                                          bool           // no host has the body of the latest response
-	missing                                       []blobs.Digest // the records and bodies that no peer has sent
-	failure                                       error          // of the origin
+	known   []representation
+	turn    chan struct{} // nil unless it is this request's turn
+	phase   phase
+	lost    bool           // no host has the body of the latest response
+	missing []blobs.Digest // the records and bodies that no peer has sent
+	failure error          // of the origin
 }
+
+// A role is the part of a request in the origin's challenge for a password.
+type role int
+
+const (
+	ordinary   role = iota
+	challenged      // its password is sent only because the origin has asked for it
+	lending         // it looks for an anonymous response on behalf of a challenged request
+)
 
 func (u *request) situation(latest representation) situation {
 	server := u.serverOf(latest)
 	return situation{
 		method: u.Method, header: u.Header, opaque: u.ContentLength != 0 || u.Target.Opaque != "", arrived: u.arrived, now: time.Now(),
 		latest: latest, lost: u.lost, private: u.usesPeers(), unshared: u.cache.unshared.Has(u.name), down: u.cache.down.Has(u.Target.Host),
-		noHead: u.cache.refusesHead.Has(server) || u.cache.slowAtHead.Has(server), hadTurn: u.hadTurn, sentHead: u.sentHead, askedPeers: u.askedPeers, awaitedElected: u.awaitedElected, failed: u.failure != nil,
+		noHead: u.cache.refusesHead.Has(server) || u.cache.slowAtHead.Has(server), phase: u.phase, hasTurn: u.turn != nil, failed: u.failure != nil,
 	}
 }
 
@@ -70,12 +76,13 @@ func (c *Cache) newRequest(w http.ResponseWriter, r Request) (u *request, err er
 		}
 		return provenance.Principal(responses.Key{Body: more}.For(string(p)).Digest.String())
 	}
-	u.hasCredentials = len(others) > 0 || u.client != everyone
 	u.principal = with(u.client, httpcache.Hash(u.whole, others))
 	u.anonymous = with(everyone, "")
 	u.name = u.nameOf(resourceRecord, u.principal, "")
 	return u, nil
 }
+
+func (u *request) hasCredentials() bool { return u.principal != u.anonymous }
 
 // usesPeers reports whether this host and its peers exchange the records of the URL.
 func (u *request) usesPeers() bool { return u.cache.Private && !u.cache.Origin.IsLocal(u.scope()) }

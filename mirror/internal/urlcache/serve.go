@@ -119,7 +119,7 @@ func (u *request) downloaded(e representation, d blobs.Digest, size int64) {
 }
 
 func (u *request) noteUse() {
-	if !u.hasCredentials {
+	if !u.hasCredentials() {
 		u.cache.Gate.NoteUse(u.Context(), responses.Name{Digest: u.name})
 	}
 }

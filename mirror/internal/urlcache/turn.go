@@ -18,14 +18,14 @@ func (u *request) awaitTurn() {
 		case <-other.(chan struct{}):
 		case <-u.Context().Done():
 		case <-time.After(turnTimeout - time.Since(u.arrived)):
-			u.hadTurn, u.awaitedElected = true, true
+			u.phase = queued
 		}
 	} else {
-		u.turn, u.hadTurn = own, true
+		u.turn, u.phase = own, queued
 	}
 	u.recall()
 	if taken && u.latest().Status > http.StatusOK { // Each client needs its own refusal, so they do not queue.
-		u.hadTurn, u.awaitedElected = true, true
+		u.phase = queued
 	}
 }
 
@@ -39,7 +39,7 @@ func (u *request) endTurn() {
 
 // awaitElected learns the result of the elected host, unless that is this one.
 func (u *request) awaitElected() {
-	u.awaitedElected = true
+	u.phase = awaitedElected
 	ctx, cancel := context.WithDeadline(u.Context(), u.arrived.Add(turnTimeout))
 	defer cancel()
 	holder, mine := u.cache.Blobs.Elect(u.Context(), u.name)
