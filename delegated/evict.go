@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
@@ -46,13 +47,14 @@ func (l *limitListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &limitedConn{raw, l}
+	c := &limitedConn{Conn: raw, listener: l}
 	for {
 		added, idle := l.add(c)
 		if added {
 			return c, nil
 		}
 		if idle != nil {
+			idle.answered.Store(false) // The end of the response may still be in a buffer.
 			idle.Close()
 			continue
 		}
@@ -92,6 +94,8 @@ func (l *limitListener) Close() error {
 type limitedConn struct {
 	net.Conn
 	listener *limitListener
+	hijacked bool        // only the goroutine of the handler uses it
+	answered atomic.Bool // a handler has completed an HTTP/1.0 response, so Close must not reset
 }
 
 // ReadFrom exposes the ReadFrom of the underlying connection, which net/http needs for sendfile.
@@ -105,15 +109,22 @@ func (c *limitedConn) CloseWrite() error {
 	return errors.ErrUnsupported
 }
 
-// SetLinger exposes that of the underlying connection, with which a tunnel passes on a reset.
+// SetLinger exposes that of the underlying connection, which selects whether Close resets it.
 func (c *limitedConn) SetLinger(seconds int) error {
-	if tcp, ok := c.Conn.(*net.TCPConn); ok {
+	conn := c.Conn
+	if counted, ok := conn.(*countedConn); ok {
+		conn = counted.Conn
+	}
+	if tcp, ok := conn.(*net.TCPConn); ok {
 		return tcp.SetLinger(seconds)
 	}
 	return errors.ErrUnsupported
 }
 
 func (c *limitedConn) Close() error {
+	if c.answered.Load() {
+		_ = c.SetLinger(-1) // It fails only if the connection has ended.
+	}
 	err := c.Conn.Close()
 	c.listener.mu.Lock()
 	defer c.listener.mu.Unlock()
@@ -142,13 +153,30 @@ func trackConn(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, limited)
 }
 
-// trackRequests marks a connection as in use while h handles one of its requests.
+// trackRequests marks a connection as in use while h handles one of its requests, or uses it as a
+// tunnel. In HTTP/1.0, the end of the connection may be that of the body. Until h has returned, the
+// connection therefore ends with a reset, also if the process is killed.
 func trackRequests(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if c, ok := r.Context().Value(connKey{}).(*limitedConn); ok {
-			c.setIdleSince(time.Time{})
-			defer func() { c.setIdleSince(time.Now()) }()
+		c, ok := r.Context().Value(connKey{}).(*limitedConn)
+		if !ok {
+			h.ServeHTTP(w, r)
+			return
 		}
+		c.setIdleSince(time.Time{})
+		c.answered.Store(false)
+		unframed := !r.ProtoAtLeast(1, 1) && r.Method != http.MethodConnect && c.SetLinger(0) == nil
 		h.ServeHTTP(w, r)
+		c.answered.Store(unframed)
+		if !c.hijacked {
+			c.setIdleSince(time.Now())
+		}
 	})
+}
+
+// trackHijacking is the ConnState of a server.
+func trackHijacking(c net.Conn, state http.ConnState) {
+	if limited, ok := c.(*limitedConn); ok && state == http.StateHijacked {
+		limited.hijacked = true
+	}
 }

@@ -143,7 +143,7 @@ func newCompressor() (func(http.Handler) http.HandlerFunc, error) {
 // that are waiting for their clients in favor of new ones.
 func NewServer(h http.Handler) *http.Server {
 	return &http.Server{
-		Handler: trackRequests(h), ConnContext: trackConn, ReadHeaderTimeout: headerTimeout,
+		Handler: trackRequests(h), ConnContext: trackConn, ConnState: trackHijacking, ReadHeaderTimeout: headerTimeout,
 		ReadTimeout: httpbody.ReadTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -46,8 +45,10 @@ func (d *Daemon) openMirror() (err error) {
 		return fmt.Errorf("mirror: %w", err)
 	}
 	d.edge.pulls.tunneled = func() int64 { return m.Status().TunneledBytes }
-	// There is no write timeout, because an image download can take arbitrarily long.
-	d.edge.mirror.serve(&http.Server{Handler: d.edge.pulls.wrap(m), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: maxMirrorHeader}, d.log)
+	server := delegated.NewServer(d.edge.pulls.wrap(m))
+	server.ReadTimeout, server.WriteTimeout = 0, 0 // Uploads and downloads can take arbitrarily long.
+	server.ReadHeaderTimeout, server.IdleTimeout, server.MaxHeaderBytes = 10*time.Second, time.Minute, maxMirrorHeader
+	d.edge.mirror.serve(server, d.log)
 	return nil
 }
 

@@ -1,0 +1,95 @@
+package delegated
+
+import (
+	"bufio"
+	"io"
+	"net"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestUnfinishedHTTP10ResponseIsReset(t *testing.T) {
+	t.Parallel()
+	l, err := Listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		io.WriteString(w, "a part")
+		http.NewResponseController(w).Flush()
+		switch r.URL.Path {
+		case "/aborted":
+			panic(http.ErrAbortHandler)
+		case "/stopped":
+			<-t.Context().Done()
+		}
+	}))
+	go server.Serve(l)
+	defer server.Close()
+	for _, path := range []string{"/whole", "/aborted", "/stopped"} {
+		conn, err := net.Dial("tcp", l.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		io.WriteString(conn, "GET "+path+" HTTP/1.0\r\n\r\n")
+		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		if path == "/stopped" {
+			server.Close()
+		}
+		if err == nil {
+			_, err = io.ReadAll(resp.Body)
+		}
+		if (err == nil) != (path == "/whole") {
+			t.Errorf("%s: error %v", path, err)
+		}
+	}
+}
+
+// A queueListener accepts the connections that are sent to it, until it is closed.
+type queueListener chan net.Conn
+
+func (l queueListener) Accept() (net.Conn, error) {
+	if conn, ok := <-l; ok {
+		return conn, nil
+	}
+	return nil, net.ErrClosed
+}
+
+func (l queueListener) Close() error { close(l); return nil }
+
+func (l queueListener) Addr() net.Addr { return &net.TCPAddr{} }
+
+func TestEvictionSparesTunnels(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		queue := make(queueListener)
+		server := NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodConnect {
+				conn, _, _ := http.NewResponseController(w).Hijack()
+				go io.Copy(conn, conn)
+			}
+		}))
+		go server.Serve(newLimitListener(queue, 2))
+		defer server.Close()
+		send := func(request string) net.Conn {
+			client, accepted := net.Pipe()
+			t.Cleanup(func() { client.Close() })
+			queue <- accepted
+			io.WriteString(client, request+" HTTP/1.1\r\nHost: a\r\n\r\n")
+			return client
+		}
+		tunnel := send("CONNECT a:443")
+		for range 3 {
+			time.Sleep(2 * minIdle) // bubble: that of the test
+			began := time.Now()
+			if _, err := http.ReadResponse(bufio.NewReader(send("GET /")), nil); err != nil || time.Since(began) > 0 {
+				t.Errorf("error %v after %v", err, time.Since(began))
+			}
+		}
+		if _, err := io.WriteString(tunnel, "data"); err != nil {
+			t.Errorf("the tunnel has ended: %v", err)
+		}
+	})
+}
