@@ -3,6 +3,7 @@ package mirror
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -126,6 +127,9 @@ func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf("tapestry mirror: unknown host name %.300q; its operator can add it with --mirror-hosts", r.Host), http.StatusForbidden)
 		return
 	}
+	if !r.ProtoAtLeast(1, 1) {
+		defer resetOnPanic(w)
+	}
 	// Content from all origins shares one web origin here, so browsers must not run any of it.
 	w.Header().Set("Content-Security-Policy", "sandbox; default-src 'none'")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -144,6 +148,25 @@ func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	default:
 		http.NotFound(w, r)
 	}
+}
+
+// resetOnPanic resets the connection of an aborted response. net/http would close it, which in
+// HTTP/1.0 is the regular end of a body without a length.
+func resetOnPanic(w http.ResponseWriter) {
+	p := recover()
+	if p == nil {
+		return
+	}
+	if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
+		if secure, ok := conn.(*tls.Conn); ok {
+			conn = secure.NetConn()
+		}
+		if tcp, ok := conn.(interface{ SetLinger(int) error }); ok {
+			_ = tcp.SetLinger(0) // It fails only if the connection has ended.
+		}
+		conn.Close()
+	}
+	panic(p)
 }
 
 // isAddressed reports whether the absolute URI of r names the mirror, as it does if a client with a

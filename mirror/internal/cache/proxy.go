@@ -134,7 +134,7 @@ func (p *proxy) relay(w http.ResponseWriter, r *http.Request, b Blob, resp origi
 	defer func() { p.served.add(r, to.bytes) }()
 	if length < resp.size {
 		_, _ = io.CopyN(to, resp, length) // the client detects a short body by its length
-	} else if err := copyChecked(to, resp, resp.size, b.Digest); err != nil && r.Context().Err() == nil {
+	} else if err := copyChecked(to, resp, resp.size, b.Digest); err != nil {
 		logger.Infow("download from the origin failed", "sha256", b.Digest, "error", err)
 		panic(http.ErrAbortHandler) // or the client might take the response for complete
 	}

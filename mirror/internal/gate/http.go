@@ -100,7 +100,7 @@ func (g *Gate) Relay(w http.ResponseWriter, r *http.Request, a Access, q origin.
 	n, err := io.Copy(w, resp.Body)
 	g.cfg.Cache.Meter.Origin.Add(float64(n))
 	g.cfg.Cache.Meter.Served.Add(float64(n))
-	if err != nil && r.Context().Err() == nil {
+	if err != nil {
 		panic(http.ErrAbortHandler) // or the client would take a part for the whole
 	}
 	return nil
