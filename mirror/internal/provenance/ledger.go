@@ -48,6 +48,8 @@ type Ledger struct {
 
 	mu      sync.RWMutex
 	entries map[blobs.Digest]entry
+	// byScope lists the blobs whose records have mentioned a scope since the latest rewrite.
+	byScope map[string][]blobs.Digest
 }
 
 type entry struct {
@@ -64,7 +66,7 @@ type line struct {
 // Open reads the ledger at path, and reports whether it existed. The ledger eventually forgets
 // blobs for which stored returns false.
 func Open(path string, stored func(blobs.Digest) bool) (l *Ledger, existed bool, err error) {
-	l = &Ledger{path: path, stored: stored, entries: map[blobs.Digest]entry{}}
+	l = &Ledger{path: path, stored: stored, entries: map[blobs.Digest]entry{}, byScope: map[string][]blobs.Digest{}}
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return l, false, nil
@@ -78,7 +80,7 @@ func Open(path string, stored func(blobs.Digest) bool) (l *Ledger, existed bool,
 			continue // torn by a crash
 		}
 		if d, err := blobs.ParseDigest(parsed.Digest); err == nil {
-			l.entries[d] = entry{Record: parsed.located(), changed: parsed.latest()}
+			l.set(d, entry{Record: parsed.located(), changed: parsed.latest()})
 		}
 	}
 	return l, true, nil
@@ -183,17 +185,18 @@ func (l *Ledger) Seed(public []blobs.Digest) {
 	l.rewrite(false)
 }
 
-// HasGrant reports whether a principal has a grant in a scope. It reads all records.
-func (l *Ledger) HasGrant(scope string, p Principal) bool {
+// InScope returns the blobs that have a location or a grant in a scope. It may repeat one, or
+// include one that has had them.
+func (l *Ledger) InScope(scope string) []blobs.Digest {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
+	return slices.Clone(l.byScope[scope])
+}
+
+// HasGrant reports whether a principal has a grant in a scope.
+func (l *Ledger) HasGrant(scope string, p Principal) bool {
 	match := Grant{Scope: scope, Principal: p}.renews
-	for _, e := range l.entries {
-		if slices.ContainsFunc(e.Grants, match) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(l.InScope(scope), func(d blobs.Digest) bool { return slices.ContainsFunc(l.Get(d).Grants, match) })
 }
 
 // Suspend ends the grants that a principal had in a scope when it was refused at time t. It returns
@@ -202,7 +205,8 @@ func (l *Ledger) Suspend(scope string, p Principal, t time.Time) (revoked []blob
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
 	match := Grant{Scope: scope, Principal: p}.renews
-	for d, e := range l.entries { // only holders of writeMu modify the map
+	for _, d := range l.byScope[scope] { // only holders of writeMu modify the maps
+		e := l.entries[d]
 		i := slices.IndexFunc(e.Grants, match)
 		if i < 0 || Follows(e.Grants[i].Time, t) {
 			continue
@@ -226,7 +230,8 @@ func (l *Ledger) Suspend(scope string, p Principal, t time.Time) (revoked []blob
 func (l *Ledger) Reopen(scope string, t time.Time) (restored []blobs.Digest) {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
-	for d, e := range l.entries {
+	for _, d := range l.byScope[scope] {
+		e := l.entries[d]
 		if at, _ := e.At(scope); at.Public {
 			e.Record = e.with(Grant{Origin: at.Origin, Scope: scope, Time: t})
 			l.set(d, e)
@@ -257,6 +262,12 @@ func (l *Ledger) MarkGone(d blobs.Digest, scope string) {
 func (l *Ledger) set(d blobs.Digest, e entry) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	old := l.entries[d].mentions()
+	for _, scope := range e.mentions() {
+		if _, listed := slices.BinarySearch(old, scope); !listed {
+			l.byScope[scope] = append(l.byScope[scope], d)
+		}
+	}
 	l.entries[d] = e
 }
 
@@ -295,16 +306,23 @@ func (l *Ledger) write(file *os.File, digests []blobs.Digest, sync bool) error {
 // first write of a process does not prune, because shared directories may not be listed yet.
 func (l *Ledger) rewrite(prune bool) {
 	var digests []blobs.Digest
+	byScope := map[string][]blobs.Digest{}
 	for d, e := range l.entries {
 		retained := time.Since(e.changed) < retention && (e.Known() || len(l.entries) < maxUnproven)
 		if !prune || retained || l.stored(d) {
 			digests = append(digests, d)
+			for _, scope := range e.mentions() {
+				byScope[scope] = append(byScope[scope], d)
+			}
 			continue
 		}
 		l.mu.Lock()
 		delete(l.entries, d)
 		l.mu.Unlock()
 	}
+	l.mu.Lock()
+	l.byScope = byScope
+	l.mu.Unlock()
 	if l.file != nil {
 		l.file.Close()
 		l.file = nil

@@ -122,3 +122,25 @@ func TestRecordKeepsLatestLocations(t *testing.T) {
 		}
 	}
 }
+
+func TestLedgerIndexesScopes(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "ledger")
+	l := open(t, path)
+	for i := range byte(10) {
+		g := grant("alice")
+		g.Scope = fmt.Sprint("host/", i%5)
+		prove(l, blobs.Digest{1, i}, g)
+		g.Principal = "bob"
+		prove(l, blobs.Digest{1, i}, g)
+	}
+	reopened := open(t, path)
+	reopened.Seed(nil) // which rewrites the file
+	for _, l := range []*Ledger{open(t, path), reopened, l} {
+		if listed := l.InScope("host/1"); len(listed) != 2 || !l.HasGrant("host/1", "alice") || l.HasGrant("host/5", "alice") {
+			t.Errorf("the scope has %v", listed)
+		}
+		if revoked := l.Suspend("host/1", "alice", time.Now()); len(revoked) != 2 || l.HasGrant("host/1", "alice") || !l.HasGrant("host/1", "bob") {
+			t.Errorf("revoked %v", revoked)
+		}
+	}
+}

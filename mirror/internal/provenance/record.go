@@ -166,6 +166,16 @@ func Follows(t, refusal time.Time) bool { return t.After(refusal) && !t.After(ti
 
 func (g Grant) renews(old Grant) bool { return g.Scope == old.Scope && g.Principal == old.Principal }
 
+// mentions returns the scopes of the locations that are not gone and of the grants, sorted.
+func (r Record) mentions() []string {
+	all := r.Scopes()
+	for _, g := range r.Grants {
+		all = append(all, g.Scope)
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
 // Scopes returns the scopes in which the blob is known to be, in alphabetical order.
 func (r Record) Scopes() (all []string) {
 	for _, l := range r.Locations {
