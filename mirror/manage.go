@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -62,7 +63,7 @@ func (m *Mirror) List(ctx context.Context, selectors ...string) ([]Entry, error)
 	}
 	names := namesByDigest(pinned)
 	all := []Entry{}
-	for _, e := range m.cache.List() {
+	for _, e := range m.cache.List(m.candidates(selectors, names)) {
 		sources, public := m.provenance(e.Digest)
 		all = append(all, Entry{
 			Digest: "sha256:" + e.Digest.String(), Size: e.Size, LastUsed: e.LastUsed, Sources: m.sourceNames(sources), Public: public,
@@ -86,6 +87,24 @@ func (m *Mirror) List(ctx context.Context, selectors ...string) ([]Entry, error)
 		}
 	}
 	return slices.DeleteFunc(all, func(e Entry) bool { return len(selectors) > 0 && !selected[e.digest] }), nil
+}
+
+// candidates returns the blobs that the selectors may match. Single URLs need no pass over the
+// cache.
+func (m *Mirror) candidates(selectors []string, pinned map[blobs.Digest][]string) []blobs.Digest {
+	if len(selectors) == 0 {
+		return m.cache.Digests()
+	}
+	all := slices.Collect(maps.Keys(pinned))
+	for _, selector := range selectors {
+		name, _ := preheat.ParseName(selector) // matcher reports the error
+		scope, _, _ := strings.Cut(name.URL, "?")
+		if scope == "" || strings.HasSuffix(name.URL, "/") {
+			return m.cache.Digests()
+		}
+		all = append(all, m.gate.Ledger.InScope(scope)...)
+	}
+	return all
 }
 
 // sourceNames converts the scopes of a blob's provenance to the names that users write.

@@ -254,25 +254,18 @@ func (j *preheatJob) plan(ctx context.Context, name preheat.Name) (*preheat.Plan
 // checkPlan fails before anything is downloaded if the files cannot stay in the cache, or exceed
 // the limits of an untrusted request.
 func (j *preheatJob) checkPlan(ctx context.Context, plan *preheat.Plan) error {
-	var pinned, needed int64
-	present := map[blobs.Digest]cache.Entry{}
-	for _, e := range j.m.cache.List() {
-		present[e.Digest] = e
-		if e.Pinned {
-			pinned += e.Size
-		}
-	}
+	var needed int64
 	var missing []preheat.File
 	for _, f := range plan.Files {
-		e, ok := present[f.Digest]
-		if !ok {
+		present := j.m.cache.List([]blobs.Digest{f.Digest})
+		if len(present) == 0 {
 			missing = append(missing, f)
 		}
-		if !e.Pinned && !e.Shared {
+		if len(present) == 0 || !(present[0].Pinned || present[0].Shared) {
 			needed += f.Size
 		}
 	}
-	if room := j.m.cfg.MaxBytes - pinned; needed > room {
+	if room := j.m.cfg.MaxBytes - j.m.cache.PinnedBytes(); needed > room {
 		return fmt.Errorf("it needs %d bytes, but the cache has room for %d besides its pinned files: raise its size limit", needed, max(0, room))
 	}
 	if j.admit == nil {

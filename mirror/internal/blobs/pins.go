@@ -66,6 +66,13 @@ func (s *Store) Pinned(d Digest) bool {
 	return ok
 }
 
+// PinnedBytes returns the size of the pinned blobs.
+func (s *Store) PinnedBytes() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.pinnedBytes()
+}
+
 // pinnedBytes returns the size of the pinned blobs. The caller holds s.mu.
 func (s *Store) pinnedBytes() (total int64) {
 	for d := range s.pins { // unordered: a sum

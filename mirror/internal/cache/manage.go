@@ -19,9 +19,11 @@ type Entry struct {
 	Shared   bool // the only copy is in a shared directory
 }
 
-// List returns the complete blobs, sorted by digest.
-func (c *Cache) List() []Entry {
-	digests := c.local.digests()
+// Digests lists the complete blobs. It may repeat one.
+func (c *Cache) Digests() []Digest { return c.local.digests() }
+
+// List returns those of the blobs that are complete, sorted by digest. It reorders digests.
+func (c *Cache) List(digests []Digest) []Entry {
 	slices.SortFunc(digests, func(a, b Digest) int { return bytes.Compare(a[:], b[:]) })
 	var entries []Entry
 	for _, d := range slices.Compact(digests) {
@@ -31,6 +33,9 @@ func (c *Cache) List() []Entry {
 	}
 	return entries
 }
+
+// PinnedBytes returns the size of the pinned blobs.
+func (c *Cache) PinnedBytes() int64 { return c.store.PinnedBytes() }
 
 // ErrShared reports that the only copy of a blob belongs to another program.
 var ErrShared = errors.New("the file is in a shared directory, not in the cache")
