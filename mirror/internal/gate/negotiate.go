@@ -19,7 +19,7 @@ var (
 
 // candidates returns the credentials that a request may use. The first is anonymous.
 func (g *Gate) candidates(a Access) []origin.Credential {
-	all := g.Origin.Candidates(a.Host, a.Client)
+	all := g.Origin.Candidates(a.Host, a.Repository.Name, a.Client)
 	if !slices.Contains(all, a.Own) {
 		all = append(all, a.Own)
 	}

@@ -93,7 +93,7 @@ func New(cfg Config) (*Client, error) {
 			return nil, fmt.Errorf("registry %s: %w", name, err)
 		}
 	}
-	if _, err := c.ownCredential("docker.io"); err != nil {
+	if _, err := c.ownCredential("docker.io", ""); err != nil {
 		return nil, fmt.Errorf("credentials: %w", err)
 	}
 	return c, nil

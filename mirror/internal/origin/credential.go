@@ -2,6 +2,7 @@ package origin
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/base64"
@@ -9,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -66,18 +68,18 @@ func (c Credential) exchangeable() (auth.Credential, bool) {
 }
 
 // Candidates returns the credentials with which a request for host may be sent: none, the client's,
-// and the mirror's own. A client's credential is for the registry that it named, so an upstream on
-// another host does not get it.
-func (c *Client) Candidates(host string, client Credential) []Credential {
+// and the mirror's own. repository is empty unless host is a registry. A client's credential is for
+// the registry that it named, so an upstream on another host does not get it.
+func (c *Client) Candidates(host, repository string, client Credential) []Credential {
 	all := []Credential{{}}
 	target := host
 	if r, ok := c.registries[host]; ok && r.upstream != nil {
-		target = r.upstream.Host
+		target, repository = r.upstream.Host, r.upstream.Path+repository
 	}
 	if !client.Anonymous() && target == host {
 		all = append(all, client)
 	}
-	own, err := c.ownCredential(target)
+	own, err := c.ownCredential(target, repository)
 	if err != nil {
 		c.warnings.Warnw("cannot read the mirror's credentials", "host", target, "error", err)
 	}
@@ -87,9 +89,9 @@ func (c *Client) Candidates(host string, client Credential) []Credential {
 	return all
 }
 
-// ownCredential returns the entry for host in the credentials file. It reads the file every time,
+// ownCredential returns the best entry in the credentials file. It reads the file every time,
 // because such files are replaced when their tokens expire.
-func (c *Client) ownCredential(host string) (Credential, error) {
+func (c *Client) ownCredential(host, repository string) (Credential, error) {
 	if c.cfg.CredentialsFile == "" {
 		return Credential{}, nil
 	}
@@ -101,14 +103,14 @@ func (c *Client) ownCredential(host string) (Credential, error) {
 	if err := json.NewDecoder(bytes.NewReader(text)).Decode(&file); err != nil && err != io.EOF {
 		return Credential{}, fmt.Errorf("%s: want a Docker config.json, without comments or trailing commas: %w", c.cfg.CredentialsFile, err)
 	}
-	found, err := file.get(credentials.ServerAddressFromRegistry(host))
-	if err == nil && found == auth.EmptyCredential {
-		found, err = file.get(host) // Podman's name for Docker Hub
-	}
+	found, helper, err := file.get(host, repository)
 	switch {
 	case err != nil:
 		// The library's error may quote the entry, which is a secret.
 		return Credential{}, fmt.Errorf("%s: the entry for %s is malformed", c.cfg.CredentialsFile, host)
+	case helper != "":
+		c.warnings.Warnw("the mirror runs no credential helper, so it lacks this login: write it into the file with podman login --authfile, "+
+			"or with docker login after removing credsStore and credHelpers", "host", host, "file", c.cfg.CredentialsFile, "helper", helper)
 	case found.AccessToken != "":
 		return Credential{Authorization: "Bearer " + found.AccessToken}, nil
 	case found.RefreshToken != "":
@@ -119,24 +121,48 @@ func (c *Client) ownCredential(host string) (Credential, error) {
 
 // dockerConfig is a Docker config.json. credentials.FileStore rejects one with a byte-order mark.
 type dockerConfig struct {
-	Auths map[string]json.RawMessage `json:"auths"`
+	Auths   map[string]json.RawMessage `json:"auths"`
+	Store   string                     `json:"credsStore"`
+	Helpers map[string]string          `json:"credHelpers"`
 }
 
-// get decodes only the entry for address, so that a malformed one does not affect the others.
-func (c dockerConfig) get(address string) (auth.Credential, error) {
-	entry := c.Auths[address]
-	for _, key := range slices.Sorted(maps.Keys(c.Auths)) { // Older files have URLs as keys.
-		host, _, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(key, "http://"), "https://"), "/")
-		if entry == nil && host == address {
-			entry = c.Auths[key]
+// registryKey matches a key of a config.json, and has groups for its host and its namespace.
+var registryKey = regexp.MustCompile(`^(?:https?://)?(.*?)(?::443)?(?:/(.*?))?/?$`)
+
+// rank returns how well a key fits a repository, or 0 if it is for another host. As with Podman,
+// the longest namespace is best. As with Docker, any path is better than nothing.
+func rank(key, host, repository string) int {
+	named, wanted := registryKey.FindStringSubmatch(strings.ToLower(key)), registryKey.FindStringSubmatch(host)
+	isHub := func(host string) bool {
+		return host == "docker.io" || host == "index.docker.io" || host == "registry-1.docker.io"
+	}
+	switch {
+	case named == nil || wanted == nil || (named[1] != wanted[1] && !(isHub(named[1]) && host == "docker.io")):
+		return 0
+	case named[2] != "" && strings.HasPrefix(repository+"/", named[2]+"/"):
+		return 4 + len(named[2])
+	case key == credentials.ServerAddressFromRegistry(host):
+		return 3
+	case named[2] == "" || strings.Contains(key, "://"):
+		return 2
+	}
+	return 1
+}
+
+// get returns the best entry that is not empty, or else the credential helper that has the login. It
+// decodes no other entries, so that a malformed one does not affect them.
+func (c dockerConfig) get(host, repository string) (found auth.Credential, helper string, err error) {
+	keys := slices.DeleteFunc(slices.Sorted(maps.Keys(c.Auths)), func(key string) bool { return rank(key, host, repository) == 0 })
+	slices.SortStableFunc(keys, func(a, b string) int { return rank(b, host, repository) - rank(a, host, repository) })
+	for _, key := range keys {
+		store, err := credentials.NewMemoryStoreFromDockerConfig(fmt.Appendf(nil, `{"auths":{"host":%s}}`, c.Auths[key]))
+		if err == nil {
+			found, err = store.Get(context.Background(), "host")
 		}
+		if err != nil || found != auth.EmptyCredential {
+			return found, "", err
+		}
+		helper = c.Store // docker login leaves an empty entry.
 	}
-	if entry == nil {
-		return auth.EmptyCredential, nil
-	}
-	store, err := credentials.NewMemoryStoreFromDockerConfig(fmt.Appendf(nil, `{"auths":{"host":%s}}`, entry))
-	if err != nil {
-		return auth.EmptyCredential, err
-	}
-	return store.Get(context.Background(), "host")
+	return found, cmp.Or(c.Helpers[credentials.ServerAddressFromRegistry(host)], c.Helpers[host], helper), nil
 }
