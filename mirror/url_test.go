@@ -223,6 +223,9 @@ func TestURLIsListedAndPinned(t *testing.T) {
 		origin.add("/secret", webFile{size: 1, cacheControl: "no-store"})
 		m := webCluster(t, 1, origin, func(cfg *mirror.Config) { cfg.MaxBytes = 2000 })[0]
 		m.fetch("GET", "/pool/f", nil)
+		if entries, err := m.List(t.Context(), url); err != nil || len(entries) != 1 {
+			t.Errorf("before the pin: %+v, %v", entries, err)
+		}
 		for name, want := range map[string]mirror.PreheatState{url: mirror.PreheatDone, "https://files.example/secret": mirror.PreheatFailed} {
 			if report, err := m.Preheat(t.Context(), mirror.PreheatRequest{Name: name, Pin: true}, "", nil); err != nil || report.Nodes[0].State != want {
 				t.Errorf("%s: %+v, %v", name, report, err)
@@ -232,6 +235,9 @@ func TestURLIsListedAndPinned(t *testing.T) {
 		entries, err := m.List(t.Context(), "https://files.example/pool/")
 		if err != nil || len(entries) != 1 || fmt.Sprint(entries[0].Sources, entries[0].PinnedBy) != fmt.Sprintf("[%s] [%[1]s]", url) {
 			t.Errorf("%+v, %v", entries, err)
+		}
+		if one, err := m.List(t.Context(), url+"?query"); err != nil || len(one) != 1 || one[0].Digest != entries[0].Digest {
+			t.Errorf("by its URL: %+v, %v", one, err)
 		}
 		if s := m.Status(); s.ServedBytes != 2500 || s.OriginBytes < 2500 {
 			t.Errorf("%+v", s)
@@ -248,6 +254,9 @@ type gzippedIndex string
 func (index gzippedIndex) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	w.Header().Set("Content-Type", "application/vnd.pypi.simple.v1+json")
+	if index[0] == '<' {
+		w.Header().Set("Content-Type", "text/html")
+	}
 	w.Header().Set("Content-Encoding", "gzip")
 	zipper := gzip.NewWriter(w)
 	io.WriteString(zipper, string(index))
@@ -260,9 +269,20 @@ func TestIndexLinksToMirror(t *testing.T) {
 	const at = "http://example.com/https/" // the host of a test's request
 	for _, c := range []struct{ uri, accept, agent, index, want string }{
 		{
-			"/simple/a/", python, "pip/25", `href="https://listed.example/a#sha256=1" {"url": "/b"} href="https://other.example/c" href="../d" href="//e/f"`,
-			`href="/https/listed.example/a#sha256=1" {"url": "/https/files.example/b"} href="https://other.example/c" href="../d" href="//e/f"`,
+			"/simple/a/", python, "pip/25", `{"url": "https://listed.example/a#sha256=1"} {"url": "/b"} {"url": "https://other.example/c"} {"url": "../d"} {"url":"\/e\/f"}`,
+			`{"url": "/https/listed.example/a#sha256=1"} {"url": "/https/files.example/b"} {"url": "https://other.example/c"} {"url": "../d"} {"url":"/https/files.example/e\/f"}`,
 		},
+		{
+			"/simple/a/", python, "pip/25", `<A HREF='/a'>href="/b"</A><a href=//listed.example/c><a href=../d><a href="//e/f"><a href='https://other.example/g'><!-- <a href="/h"> -->`,
+			`<a href="/https/files.example/a">href="/b"</A><a href="/https/listed.example/c"><a href=../d><a href="https://e/f"><a href='https://other.example/g'><!-- <a href="/h"> -->`,
+		},
+		{
+			"/links/", "text/html", "uv/0.9", `<a href=" HTTPS:&#x2F;&#x2F;Listed.example:443/a?b&amp;c" data-requires-python="&gt;=3"><a href="https://files.example:443/d">`,
+			`<a href="/https/listed.example/a?b&amp;c" data-requires-python="&gt;=3"><a href="/https/files.example/d">`,
+		},
+		{"/simple/a/", python, "uv/0.9", `<base href="https://listed.example/a/"><a href=b><a href=/c>`, `<base href="/https/listed.example/a/"><a href=b><a href="/https/listed.example/c">`},
+		{"/simple/a/", python, "uv/0.9", `<base href="https://other.example/a/"><a href=/c><a href="/cut`, `<base href="https://other.example/a/"><a href="https://other.example/c"><a href="/cut`},
+		{"/index.yaml", "", "Helm/4.2", `{"urls":["https:\/\/listed.example\/a.tgz", "/b.tgz"]}`, `{"urls":["` + at + `listed.example/a.tgz", "` + at + `files.example/b.tgz"]}`},
 		{"/a", corgi, "pnpm/10 npm/? node/22", `{"tarball":"https://listed.example/a.tgz"}`, `{"tarball":"` + at + `listed.example/a.tgz"}`},
 		{"/a", "*/*", "yarn/1.22 npm/?", `{"tarball":"https://other.example/a.tgz"}`, `{"tarball":"https://other.example/a.tgz"}`},
 		{"/config.json", "", "cargo/1.95", `{"dl": "https://listed.example/{crate}"}`, `{"dl": "` + at + `listed.example/{crate}"}`},

@@ -2,6 +2,7 @@ package files
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"errors"
 	"io"
@@ -11,13 +12,19 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"golang.org/x/net/html"
 )
 
 // An index links to archives by absolute URLs, which would lead clients past the mirror. Indexes
 // are the only bodies that the mirror rewrites.
 
-// maxLink is the number of bytes up to which a link is certain to be rewritten.
-const maxLink = 2 << 10
+// These are the numbers of bytes up to which a link in JSON or YAML, and a tag with one in HTML, are
+// certain to be rewritten.
+const (
+	maxLink = 2 << 10
+	maxTag  = 64 << 10
+)
 
 // A format is a kind of index.
 type format struct {
@@ -31,13 +38,21 @@ type format struct {
 
 var re = regexp.MustCompile
 
+// slash matches a slash, also as JSON may escape it, and server what precedes the path of a link.
+const (
+	slash  = `(?:\\?/|\\u002[fF])`
+	server = `(?:(?i:https?):)?` + slash + slash + `[^/"'\\\s?#]+`
+)
+
+var unescapeSlashes = strings.NewReplacer(`\/`, "/", `\u002f`, "/", `\u002F`, "/")
+
 // npm itself is left out. It replaces the host of its registry, and its lock file would name the
 // mirror.
 var formats = []format{
-	{re(`^pypi\.org/simple/|\n.*application/vnd\.pypi\.simple.*\n`), re(`^text/html|^application/vnd\.pypi\.simple`), re(`(href="|"url" *: *")((?:https?://[^/"\\]+)?/)[^/]`), false},
-	{re(`\n.*application/vnd\.npm\.install.*\n|\n(pnpm/|yarn/|got ).*$`), re(`json`), re(`("tarball" *: *")(https?://[^/"\\]+/)`), true},
-	{re(`^.*/config\.json\n.*\ncargo[ /]`), re(``), re(`("dl" *: *")(https?://[^/"\\]+/?)`), true},
-	{re(`^.*/index\.yaml\n.*\nHelm/`), re(``), re(`(- ["']?)((?:https?://[^/\s]+)?/)[^/\s]\S*\.tgz`), true},
+	{re(`^pypi\.org/simple/|\n.*application/vnd\.pypi\.simple.*\n|\ntext/html.*\n(uv|pip)/`), re(`(?i)^text/html|^application/vnd\.pypi\.simple`), re(`("url" *: *")((?:` + server + `)?` + slash + `)`), false},
+	{re(`\n.*application/vnd\.npm\.install.*\n|\n(pnpm/|yarn/|got ).*$`), re(`json`), re(`("tarball" *: *")(` + server + slash + `)`), true},
+	{re(`^.*/config\.json\n.*\ncargo[ /]`), re(``), re(`("dl" *: *")(` + server + slash + `?)`), true},
+	{re(`^.*/index\.yaml\n.*\nHelm/`), re(``), re(`(- +|["'\[]|, )((?:` + server + `)?` + slash + `)[^/\s"'][^\s"',]*\.tgz`), true},
 }
 
 // formatFor returns the format of the index that r asks for, or nil.
@@ -53,10 +68,12 @@ func formatFor(r *http.Request, target *url.URL) *format {
 // indexWriter rewrites an index as it arrives. It passes other responses through.
 type indexWriter struct {
 	http.ResponseWriter
-	format *format
-	links  links
-	base   string // of the links to the mirror
-	began  bool
+	format   *format
+	links    links
+	base     string // of the links to the mirror
+	began    bool
+	isHTML   bool
+	document *url.URL // from the base element, if there is one
 
 	// These are zero unless an index is being rewritten.
 	arriving *io.PipeWriter
@@ -89,6 +106,7 @@ func (w *indexWriter) WriteHeader(status int) {
 		return
 	}
 	w.missing, _ = strconv.ParseInt(h.Get("Content-Length"), 10, 64)
+	w.isHTML = w.format == &formats[0] && strings.Contains(strings.ToLower(h.Get("Content-Type")), "html")
 	h.Del("Content-Length")
 	if tag := h.Get("Etag"); strings.HasPrefix(tag, `"`) {
 		h.Set("Etag", "W/"+tag)
@@ -171,15 +189,15 @@ func (r flushingReader) Read(p []byte) (int, error) {
 // rewrite copies an index with links to the mirror. It holds back only the bytes that may begin a
 // link.
 func (w *indexWriter) rewrite(to io.Writer, index io.Reader) error {
-	held := make([]byte, 0, 32*maxLink)
+	held := make([]byte, 0, maxTag)
 	for {
 		n, err := index.Read(held[len(held):cap(held)])
 		held = held[:len(held)+n]
-		end := len(held)
-		if err == nil { // No link contains these characters.
-			end = max(bytes.LastIndexAny(held, "\n>}")+1, len(held)-maxLink)
+		replace := w.replaceLinks
+		if w.isHTML {
+			replace = w.replaceTags
 		}
-		text, used := w.replaceLinks(held, end)
+		text, used := replace(held, err == nil)
 		held = append(held[:0], held[used:]...)
 		if _, gone := to.Write(text); gone != nil {
 			return gone
@@ -193,15 +211,19 @@ func (w *indexWriter) rewrite(to io.Writer, index io.Reader) error {
 	}
 }
 
-// replaceLinks rewrites text up to an offset, or to the end of a link that spans it. It returns how
-// many bytes that has used.
-func (w *indexWriter) replaceLinks(text []byte, end int) (rewritten []byte, used int) {
+// replaceLinks rewrites JSON or YAML, and returns how many bytes it has used. If more follows, it
+// leaves those that may begin a link.
+func (w *indexWriter) replaceLinks(text []byte, more bool) (rewritten []byte, used int) {
+	end := len(text)
+	if more { // No link contains these characters.
+		end = max(bytes.LastIndexAny(text, "\n>}")+1, len(text)-maxLink)
+	}
 	for _, match := range w.format.link.FindAllSubmatchIndex(text, -1) {
 		if match[0] >= end {
 			break
 		}
 		from, to := match[4], match[5]
-		link := w.links.atMirror(string(text[from:to]))
+		link := w.links.atMirror(unescapeSlashes.Replace(string(text[from:to])))
 		if w.format.absolute && strings.HasPrefix(link, "/") {
 			link = w.base + link
 		}
@@ -210,4 +232,52 @@ func (w *indexWriter) replaceLinks(text []byte, end int) (rewritten []byte, used
 	}
 	end = max(end, used)
 	return append(rewritten, text[used:end]...), end
+}
+
+// replaceTags is like replaceLinks for HTML. Each part has its own tokenizer, because one for all
+// would hold back text until the next tag.
+func (w *indexWriter) replaceTags(text []byte, more bool) (rewritten []byte, used int) {
+	tokens := html.NewTokenizer(bytes.NewReader(text))
+	for used < len(text) {
+		kind := tokens.Next()
+		raw := text[used:][:len(tokens.Raw())]
+		if kind == html.ErrorToken { // The text ends within a tag.
+			raw = text[used:]
+		}
+		if more && used+len(raw) == len(text) && len(raw) < maxTag && kind != html.StartTagToken {
+			if kind == html.TextToken { // Its last bytes may begin a tag.
+				raw = bytes.TrimRight(raw, "</")
+				return append(rewritten, raw...), used + len(raw)
+			}
+			break
+		}
+		used += len(raw)
+		if tag := tokens.Token(); w.replaceHref(tag) {
+			raw = []byte(tag.String())
+		}
+		rewritten = append(rewritten, raw...)
+	}
+	return rewritten, used
+}
+
+// rooted matches a link that is not relative to the page's directory, up to the start of its path.
+var rooted = re(`^(?:` + server + `/?|/)`)
+
+// replaceHref points the link of a tag at the mirror, and reports whether that has changed it.
+func (w *indexWriter) replaceHref(tag html.Token) bool {
+	i := slices.IndexFunc(tag.Attr, func(a html.Attribute) bool { return a.Key == "href" })
+	if i < 0 {
+		return false
+	}
+	link := strings.TrimSpace(tag.Attr[i].Val)
+	start := rooted.FindString(link)
+	resolved, err := cmp.Or(w.document, w.links.base).Parse(start)
+	if start == "" || err != nil {
+		return false
+	}
+	if tag.Data == "base" && w.document == nil {
+		w.document = resolved
+	}
+	tag.Attr[i].Val = w.links.atMirror(resolved.String()) + link[len(start):]
+	return tag.Attr[i].Val != link
 }

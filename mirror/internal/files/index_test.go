@@ -28,7 +28,7 @@ func TestIndexFlows(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 2))
-		for i, entry := range []string{`href="https://a.example/b.whl"`, `"tarball" : "https://a.example/b.tgz"`, `"dl": "https://a.example/b"`, "- https://a.example/b.tgz "} {
+		for i, entry := range []string{`<a href="https://a.example/b.whl">`, `"tarball" : "https://a.example/b.tgz"`, `"dl": "https://a.example/b"`, "- https://a.example/b.tgz "} {
 			var index string
 			for range 200 {
 				index += entry + strings.Repeat("x", rng.IntN(2)*rng.IntN(2*maxLink)) + []string{" ", "\n", ">", "} "}[rng.IntN(4)]
@@ -100,5 +100,23 @@ func TestIncompleteIndexIsAborted(t *testing.T) {
 			io.WriteString(w, c.body)
 			w.finish()
 		}()
+	}
+}
+
+func TestIndexWithLongTag(t *testing.T) {
+	t.Parallel()
+	for size, rewritten := range map[int]bool{maxTag: true, maxTag + 1: false} { // unordered: each is checked on its own
+		const start, end = `<a href="/`, `">`
+		index := "text" + start + strings.Repeat("x", size-len(start+end)) + end + "<a href=/b>"
+		w, got := newTestWriter(&formats[0], nil)
+		io.WriteString(w, index)
+		w.finish()
+		want := strings.Replace(index, "=/b", `="/https/a.example/b"`, 1)
+		if rewritten {
+			want = strings.Replace(want, "/x", "/https/a.example/x", 1)
+		}
+		if got.Body.String() != want {
+			t.Errorf("a tag of %d bytes: got %.40q with %d bytes", size, got.Body, got.Body.Len())
+		}
 	}
 }
