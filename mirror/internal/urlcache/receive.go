@@ -2,6 +2,7 @@ package urlcache
 
 import (
 	"net/http"
+	"regexp"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
@@ -42,7 +43,7 @@ func (u *request) receive(resp *http.Response, e representation) error {
 	if e.Status == 0 || (e.Status == http.StatusOK && !e.isReusable()) {
 		c.unshared.Put(u.name, struct{}{})
 	}
-	if !u.hasCredentials() && (e.isReusable() || e.Status == http.StatusNotFound) {
+	if !u.hasCredentials() && (e.isReusable() || e.Status == http.StatusNotFound || u.isPublicIndex(resp)) {
 		resp.Header.Del("Set-Cookie") // A client that returns it has a credential, and so a cache of its own.
 	}
 	how := treat(u.Request.Request, resp.StatusCode, e)
@@ -68,6 +69,17 @@ func (u *request) receive(resp *http.Response, e representation) error {
 		return u.shareBody(resp, e)
 	}
 	return u.storeBody(resp, e)
+}
+
+// returnsCookies matches the package managers that keep cookies. None signs in with one.
+var returnsCookies = regexp.MustCompile(`^(pip|Poetry|pdm|conda|Apache-Maven|Gradle)/`)
+
+// isPublicIndex reports whether a package manager gets a success that only its cookie, such as that
+// of a load balancer, keeps from being stored.
+func (u *request) isPublicIndex(resp *http.Response) bool {
+	header := resp.Header.Clone()
+	header.Del("Set-Cookie")
+	return resp.StatusCode == http.StatusOK && returnsCookies.MatchString(u.UserAgent()) && httpcache.Storable(header)
 }
 
 // shareBody serves the body of resp as a version, which another host may already be downloading.
