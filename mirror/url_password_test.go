@@ -125,3 +125,31 @@ func testPasswords(t *testing.T, forgets bool) {
 		})
 	}
 }
+
+// The probe of a slow origin delays only a request that would take the password elsewhere.
+func TestPasswordAwaitsProbeOfSlowOrigin(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		const latency = 20 * time.Second
+		m := webCluster(t, 1, nil, func(cfg *mirror.Config) {
+			cfg.PrivateOrigins = []string{"files.example"}
+			cfg.Transport = habit(func(w http.ResponseWriter, r *http.Request) {
+				hasPassword := r.Header.Get("Authorization") != ""
+				if r.URL.Host == "files.example" {
+					time.Sleep(latency) // bubble: that of the test
+				} else if hasPassword {
+					t.Error("another origin has got the password")
+				}
+				if !hasPassword {
+					w.WriteHeader(http.StatusUnauthorized)
+				}
+			})
+		})[0]
+		began := time.Now()
+		if got := m.request(webPrefix+"/f", aliceBasic); got.Code != http.StatusOK || time.Since(began) > latency+time.Second {
+			t.Errorf("status %d after %v", got.Code, time.Since(began))
+		}
+		if got := m.request("/https/listed.example/f", aliceBasic); got.Code != http.StatusUnauthorized {
+			t.Errorf("status %d at another origin", got.Code)
+		}
+	})
+}

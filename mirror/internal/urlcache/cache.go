@@ -60,10 +60,12 @@ type Cache struct {
 	turns       sync.Map                                  // a channel that is closed when the turn ends
 	headers     *lru.TTLMap[blobs.Digest, representation] // the latest response, if its body is not stored
 	unshared    *lru.TTLMap[blobs.Digest, struct{}]       // the latest response was of no use to others
+	failed      *lru.TTLMap[blobs.Digest, bool]           // the latest GET has failed; true for a refusal of a file that no host had
 	changedLate *lru.TTLMap[blobs.Digest, time.Duration]  // how long an abandoned check took to show another version
 
 	challenged *lru.TTLMap[challenge, answer]      // how the origin refuses a request without the password
 	owners     *lru.TTLMap[responses.Name, string] // the origin that has accepted a password, in case Records cannot be written
+	probes     sync.Map                            // the challenge of each search for an owner, by a channel that its end closes
 
 	silence                 origin.Silence
 	refusesHead, slowAtHead *lru.TTLMap[server, struct{}] // the latter also if it is down
@@ -79,6 +81,7 @@ func New(group *job.Group, cfg Config) *Cache {
 		Config: cfg, group: group, log: origin.NewLimitedLog(),
 		headers:     lru.NewTTLMap[blobs.Digest, representation](maxEntries, time.Hour),
 		unshared:    lru.NewTTLMap[blobs.Digest, struct{}](maxEntries, time.Minute),
+		failed:      lru.NewTTLMap[blobs.Digest, bool](maxEntries, time.Minute),
 		challenged:  lru.NewTTLMap[challenge, answer](maxEntries, 24*time.Hour),
 		owners:      lru.NewTTLMap[responses.Name, string](maxEntries, 24*time.Hour),
 		silence:     origin.NewSilence(),
@@ -107,6 +110,7 @@ type Request struct {
 // run responds to the request. It returns an error only if it has written nothing.
 func (u *request) run() error {
 	defer u.endTurn()
+	defer u.discardEarly()
 	u.recall()
 	for u.Context().Err() == nil {
 		latest := u.latest()
@@ -129,8 +133,11 @@ func (u *request) run() error {
 			u.askPeers()
 		case awaitElected:
 			u.awaitElected()
-		case check:
-			err := u.check()
+		case check, recheck:
+			err := u.consultOrigin(next)
+			if err == errAppeared {
+				continue
+			}
 			if !origin.Unavailable(err) || err == errChallenged {
 				return err
 			}
@@ -141,7 +148,7 @@ func (u *request) run() error {
 				return nil
 			}
 			if errors.Is(u.failure, origin.ErrUnreachable) { // The check was not sent.
-				return u.check()
+				return u.check(u.answer)
 			}
 			return u.failure
 		}

@@ -116,15 +116,12 @@ func (u *request) answer(r reply) error {
 			return nil
 		}
 		u.lost = true
-		return u.check()
+		return u.check(u.answer)
 	}
-	e := u.describe(resp, sent)
+	e := u.describeWhole(r)
 	if e.Target != "" && hasRelativeLinks(e.Header) { // The client must see the redirect to resolve them.
 		resp.Body.Close()
 		return u.passRedirect(r)
-	}
-	if e.Status == http.StatusPartialContent {
-		e = wholeOf(e)
 	}
 	if latest := u.latest(); latest.mayValidate() && latest.hasBodyOf(e) && !u.lost { // The origin ignores conditions.
 		if u.serveConfirmed(latest, resp, sent) == nil {
@@ -135,13 +132,16 @@ func (u *request) answer(r reply) error {
 	return u.receive(resp, e)
 }
 
-// wholeOf returns the representation of which part describes a range. Its size is known only if the
-// range is all of it.
-func wholeOf(part representation) representation {
-	whole := part
+// describeWhole returns the representation that a reply has, or has a range of. The size of the
+// latter is known only if the range is all of it.
+func (u *request) describeWhole(r reply) representation {
+	whole := u.describe(r.Response, r.sent)
+	if whole.Status != http.StatusPartialContent {
+		return whole
+	}
 	whole.Status, whole.Size = http.StatusOK, -1
-	_, size, _ := origin.ContentRange(part.Header)
-	if size > 0 && part.Header.Get("Content-Range") == fmt.Sprintf("bytes 0-%d/%d", size-1, size) {
+	_, size, _ := origin.ContentRange(whole.Header)
+	if size > 0 && whole.Header.Get("Content-Range") == fmt.Sprintf("bytes 0-%d/%d", size-1, size) {
 		whole.Size = size
 	}
 	whole.Header.Del("Content-Range")

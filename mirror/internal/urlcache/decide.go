@@ -14,6 +14,7 @@ const (
 	relay        action = iota // the client's request goes to the origin
 	serveFresh                 // the origin's headers allow a stored response, from here or a peer
 	serveChecked               // the origin has confirmed it since the client has arrived
+	recheck                    // a GET at once, because the origin is likely to refuse it again
 	awaitTurn                  // one client of this host goes on at a time
 	checkHead                  // this host has a copy, which the origin can confirm
 	askPeers                   // they may have a fresh response, or a better validator
@@ -49,6 +50,10 @@ type situation struct {
 	noHead   bool // the origin has recently refused a HEAD, or been slow at one
 	down     bool // its latest reply was a failure, so no host is likely to get a body
 
+	// refused means that the latest response was no success, retried that the latest check of this
+	// host has failed, and appeared that a recheck has succeeded, whose body is still unread.
+	refused, retried, appeared bool
+
 	phase   phase
 	hasTurn bool
 	failed  bool // the origin has failed for this request
@@ -71,7 +76,11 @@ func decide(s situation) action {
 		return serveFresh
 	case usable && s.latest.time.After(s.arrived): // An earlier check may name a replaced version.
 		return serveChecked
-	case shared && s.phase < queued:
+	case s.appeared && usable && s.latest.Digest != "":
+		return check
+	case s.refused && !s.appeared && !usable:
+		return recheck
+	case shared && s.phase < queued && (s.appeared || !s.retried):
 		return awaitTurn
 	case checkable && s.private && shared && s.phase < sentHead && !s.noHead:
 		return checkHead

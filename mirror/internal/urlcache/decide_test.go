@@ -59,8 +59,11 @@ func TestDecide(t *testing.T) {
 		{"but waits for nobody", situation{header: http.Header{"Range": {"bytes=1-"}}, private: true, phase: askedPeers}, check},
 		{"nor does a HEAD", situation{method: http.MethodHead, private: true, phase: askedPeers}, check},
 		{"of no use to others", situation{private: true, unshared: true}, check},
-		{"a refusal may have ended", situation{latest: representation{Status: http.StatusNotFound, time: arrived}}, awaitTurn},
-		{"and is never reused", situation{latest: representation{Status: http.StatusNotFound, time: now}, hasTurn: true, phase: queued}, check},
+		{"a refusal may have ended", situation{latest: representation{Status: http.StatusNotFound, time: arrived}, refused: true, private: true}, recheck},
+		{"and is never reused", situation{latest: representation{Status: http.StatusNotFound, time: now}, refused: true, hasTurn: true, phase: queued}, recheck},
+		{"the file has appeared", situation{refused: true, retried: true, appeared: true}, awaitTurn},
+		{"and another client has stored it", situation{latest: tagged, appeared: true, private: true}, check},
+		{"no client waits for a check that has just failed", situation{latest: tagged, retried: true, private: true}, checkHead},
 		{"the origin has failed", situation{latest: expired, failed: true}, serveStale},
 	} {
 		if c.arrived, c.now = arrived, now; c.method == "" {

@@ -82,7 +82,23 @@ func (c *Cache) Serve(w http.ResponseWriter, r Request) error {
 			return nil
 		}
 	}
+	c.awaitProbes(r.Context(), r.challenge)
+	if _, isForOther := c.otherOwner(r.challenge); isForOther {
+		return c.Serve(w, r)
+	}
 	return c.serve(w, r, nil, challenged)
+}
+
+// awaitProbes waits for the probes that may show a password to belong to another origin.
+func (c *Cache) awaitProbes(ctx context.Context, asked challenge) {
+	for done, value := range c.probes.Range {
+		if other := value.(challenge); other.password == asked.password && other.origin != asked.origin {
+			select {
+			case <-done.(chan struct{}):
+			case <-ctx.Done(): // The request then sends nothing.
+			}
+		}
+	}
 }
 
 func (r Request) withoutPassword() Request {
@@ -144,17 +160,26 @@ func (u *request) explainRefusal(resp *http.Response) (_ bool, err error) {
 }
 
 // noteOwner records that the origin has accepted the client's password, if it has needed it.
+// The probes for that would double the delay of a slow origin, so the client does not wait.
 func (u *request) noteOwner(status int) {
 	if !MayBeForOther(u.Request.Request) || u.Proxied {
 		return
 	}
 	c, sent := u.cache, u.challenge
 	owner, isForOther := c.otherOwner(sent)
-	if isForOther || (owner == "" && !u.neededPassword(status)) {
+	if isForOther {
 		return
 	}
-	c.owners.Put(sent.password, sent.origin)
-	c.put(sent.password, responses.Response{Status: http.StatusOK, Body: []byte(sent.origin), Time: time.Now()}) // It also defers the eviction.
+	prober, done := u.clone(), make(chan struct{})
+	c.probes.Store(done, sent)
+	c.group.Go(func() { // A stopped group leaves done open, so that a closed mirror sends the password nowhere else.
+		defer close(done)
+		defer c.probes.Delete(done)
+		if owner != "" || prober.neededPassword(status) {
+			c.owners.Put(sent.password, sent.origin)
+			c.put(sent.password, responses.Response{Status: http.StatusOK, Body: []byte(sent.origin), Time: time.Now()}) // It also defers the eviction.
+		}
+	})
 }
 
 // neededPassword reports whether an origin that has responded with status has accepted the

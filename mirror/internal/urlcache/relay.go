@@ -106,7 +106,7 @@ func (u *request) stream(resp *http.Response, copier *cache.Copier) error {
 			u.endTurn()
 		}
 		_, gone := u.w.Write(buf[:n])
-		if err == io.EOF || gone != nil || u.Context().Err() != nil {
+		if err == io.EOF || gone != nil {
 			return nil
 		}
 		if err != nil {

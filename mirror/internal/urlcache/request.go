@@ -29,6 +29,7 @@ type request struct {
 	known   []representation
 	turn    chan struct{} // nil unless it is this request's turn
 	phase   phase
+	early   *reply         // the success of a recheck, while the request looks for a copy
 	lost    bool           // no host has the body of the latest response
 	missing []blobs.Digest // the records and bodies that no peer has sent
 	failure error          // of the origin
@@ -45,10 +46,12 @@ const (
 
 func (u *request) situation(latest representation) situation {
 	server := u.serverOf(latest)
+	refused, retried := u.cache.failed.Get(u.name)
 	return situation{
 		method: u.Method, header: u.Header, opaque: u.ContentLength != 0 || u.Target.Opaque != "", arrived: u.arrived, now: time.Now(),
 		latest: latest, lost: u.lost, private: u.usesPeers(), unshared: u.cache.unshared.Has(u.name), down: u.cache.down.Has(u.Target.Host),
 		noHead: u.cache.refusesHead.Has(server) || u.cache.slowAtHead.Has(server), phase: u.phase, hasTurn: u.turn != nil, failed: u.failure != nil,
+		refused: refused || latest.Status > http.StatusOK, retried: retried, appeared: u.early != nil,
 	}
 }
 

@@ -2,7 +2,6 @@ package urlcache
 
 import (
 	"context"
-	"net/http"
 	"time"
 )
 
@@ -24,9 +23,6 @@ func (u *request) awaitTurn() {
 		u.turn, u.phase = own, queued
 	}
 	u.recall()
-	if taken && u.latest().Status > http.StatusOK { // Each client needs its own refusal, so they do not queue.
-		u.phase = queued
-	}
 }
 
 func (u *request) endTurn() {
@@ -49,10 +45,5 @@ func (u *request) awaitElected() {
 		if learn(holder, record) || time.Since(asked) < awaitTimeout {
 			break
 		}
-	}
-	// If most of the wait was for a refusal, the other clients here need not wait for this one's too.
-	waited := time.Since(u.arrived)
-	if e := u.latest(); !mine && e.peer.ID == holder.ID && e.Status > http.StatusOK && e.time.After(u.arrived.Add(-waited)) {
-		u.endTurn()
 	}
 }

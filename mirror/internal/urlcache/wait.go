@@ -31,6 +31,9 @@ func (u *request) noteSilence(sent time.Time) {
 
 // noteReply records whether the origin works, unless the mirror has stopped waiting for it.
 func (u *request) noteReply(r reply) {
+	if r.err == nil {
+		u.cache.failed.Remove(u.name)
+	}
 	ended := u.cache.silence.End(u.Target.Host, r.err)
 	if !ended {
 		return
@@ -62,8 +65,9 @@ func (u *request) startCheck() pendingCheck {
 	return p
 }
 
-// check asks the origin, and responds. It returns an error only if it has written nothing.
-func (u *request) check() error {
+// check asks the origin, and responds with answer. It returns an error only if it has written
+// nothing.
+func (u *request) check(answer func(reply) error) error {
 	p := u.startCheck()
 	overdue := time.After(u.standInDelay())
 	u.cache.changedLate.Remove(u.name)
@@ -72,7 +76,10 @@ func (u *request) check() error {
 		select {
 		case r := <-p.replies:
 			u.noteReply(r)
-			return u.answer(r)
+			if r.err != nil && u.Method == http.MethodGet && isWhole(u.Header) {
+				u.cache.failed.Put(u.name, origin.Status(r.err) != 0 && !u.latest().hasBody())
+			}
+			return answer(r)
 		case <-u.Context().Done():
 			u.noteSilence(p.sent)
 			u.abandon(p)

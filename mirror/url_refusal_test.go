@@ -1,0 +1,76 @@
+package mirror_test
+
+import (
+	"io"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/mirror"
+)
+
+func TestRefusedClientsDoNotQueue(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		const latency, count = time.Second, 10
+		var status, requests atomic.Int32
+		origin := habit(func(w http.ResponseWriter, _ *http.Request) {
+			requests.Add(1)
+			time.Sleep(latency) // bubble: that of the test
+			w.WriteHeader(int(status.Load()))
+		})
+		far := p2ptest.Config{Seed: 1, Latency: func(int, int) time.Duration { return 40 * time.Millisecond }}
+		all := clusterOn(t, far, 2, nil, func(_ int, cfg *mirror.Config) {
+			cfg.Transport, cfg.Private, cfg.Origins = origin, true, []string{"files.example"}
+		})
+		for _, want := range []int{404, 400, 429, 503} {
+			status.Store(int32(want))
+			uri := "/" + http.StatusText(want)[:3]
+			all[1].fetch("GET", uri, nil)
+			repeated := latency
+			if want > 404 { // An outage takes a search for a stored response.
+				repeated += latency / 2
+			}
+			for _, limit := range []time.Duration{3 * latency, repeated} {
+				requests.Store(0)
+				began := time.Now()
+				var clients sync.WaitGroup
+				for range count {
+					clients.Go(func() {
+						if got := all[0].fetch("GET", uri, nil); got.Code != want {
+							t.Errorf("status %d, want %d", got.Code, want)
+						}
+					})
+				}
+				clients.Wait()
+				if took := time.Since(began); took > limit || requests.Load() != count {
+					t.Errorf("status %d: %d requests in %v, want %d in %v", want, requests.Load(), took, count, limit)
+				}
+			}
+		}
+	})
+}
+
+func TestGeneratedIndexGivesPackageManagerNoCookie(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		m := habit(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Set-Cookie", "balancer=1")
+			w.Header().Set("Cache-Control", r.URL.Path[1:])
+			io.WriteString(w, "index")
+		}).cluster(t, 1)[0]
+		for _, c := range []struct {
+			uri, agent, token string
+			kept              bool
+		}{
+			{"/no-cache", "pip/25", "", false}, {"/private", "pip/25", "", true},
+			{"/no-cache", "pip/25", "Bearer a", true}, {"/no-cache", "curl/8", "", true},
+		} {
+			got := m.fetch("GET", c.uri, http.Header{"User-Agent": {c.agent}, "Authorization": {c.token}})
+			if (got.Header().Get("Set-Cookie") != "") != c.kept {
+				t.Errorf("%+v: %v", c, got.Header())
+			}
+		}
+	})
+}
