@@ -3,6 +3,7 @@ package mirror_test
 import (
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -71,6 +72,34 @@ func TestGeneratedIndexGivesPackageManagerNoCookie(t *testing.T) {
 			if (got.Header().Get("Set-Cookie") != "") != c.kept {
 				t.Errorf("%+v: %v", c, got.Header())
 			}
+		}
+	})
+}
+
+// A slowClient takes a second for each write.
+type slowClient struct{ *httptest.ResponseRecorder }
+
+func (c slowClient) Write(p []byte) (int, error) {
+	time.Sleep(time.Second) // bubble: that of the test
+	return c.ResponseRecorder.Write(p)
+}
+
+func TestURLIsStoredAheadOfSlowClient(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newWeb()
+		f := origin.add("/f", webFile{size: 500_000, validator: "weak", chunked: true})
+		m := webCluster(t, 1, origin)[0]
+		slow := slowClient{httptest.NewRecorder()}
+		var client sync.WaitGroup
+		client.Go(func() { m.ServeHTTP(slow, httptest.NewRequest("GET", webPrefix+"/f", nil)) })
+		time.Sleep(time.Second) // bubble: that of the test
+		began := time.Now()
+		checkBody(t, "fast", m.fetch("GET", "/f", nil), origin.current("/f"))
+		took := time.Since(began)
+		client.Wait()
+		checkBody(t, "slow", slow.ResponseRecorder, origin.current("/f"))
+		if took > time.Second || origin.sent != f.size {
+			t.Errorf("the fast client took %v, and the origin has sent %d bytes", took, origin.sent)
 		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"os"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -96,7 +97,11 @@ func (c *peerClient) learn(ctx context.Context, v Version, peers []peer.AddrInfo
 
 // A Copier stores a blob that the caller receives itself, and that others cannot follow. A nil
 // Copier stores nothing.
-type Copier struct{ election *election }
+type Copier struct {
+	election *election
+	// File has the bytes that Write has accepted, also after End. The caller must close it.
+	File *os.File
+}
 
 // BeginCopy returns a Copier that calls done with the result, or nil if the blob cannot be stored.
 // size is -1 if it is unknown. The caller must call End.
@@ -107,12 +112,12 @@ func (c *Cache) BeginCopy(size int64, done func(d Digest, size int64)) *Copier {
 	if err != nil {
 		return nil
 	}
-	body.Close()
 	if size >= 0 && file.SetSize(size) != nil {
+		body.Close()
 		file.Fail(blobs.ErrNoRoom)
 		return nil
 	}
-	return &Copier{c.newElection(v, file)}
+	return &Copier{c.newElection(v, file), body.File()}
 }
 
 // Write reports whether the copy goes on.

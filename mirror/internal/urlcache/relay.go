@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
@@ -77,6 +78,12 @@ func (u *request) noteHead(e representation) {
 // before it sends the last bytes.
 func (u *request) stream(resp *http.Response, copier *cache.Copier) error {
 	why := relayed
+	var lag *follower
+	if copier != nil {
+		why, lag = missed, follow(u.w, copier.File)
+		defer copier.File.Close()
+		defer lag.wait()
+	}
 	defer copier.End(errNotStored)
 	defer resp.Body.Close()
 	defer context.AfterFunc(u.Context(), func() { resp.Body.Close() })()
@@ -84,9 +91,6 @@ func (u *request) stream(resp *http.Response, copier *cache.Copier) error {
 		return err
 	}
 	u.noteOwner(resp.StatusCode)
-	if copier != nil {
-		why = missed
-	}
 	u.setHeader(httpcache.EndToEnd(resp.Header), why)
 	u.w.WriteHeader(resp.StatusCode)
 	flusher := http.NewResponseController(u.w)
@@ -101,9 +105,16 @@ func (u *request) stream(resp *http.Response, copier *cache.Copier) error {
 		u.cache.OriginBytes.Add(float64(n))
 		u.cache.Blobs.CountServed(u.Request.Request, int64(n))
 		copying := copier.Write(buf[:n])
-		if !copying || err == io.EOF || total == resp.ContentLength {
+		if copying && err == nil && total != resp.ContentLength {
+			lag.advance(total)
+			continue
+		}
+		if err == nil || err == io.EOF {
 			copier.End(nil)
-			u.endTurn()
+		}
+		u.endTurn()
+		if lag != nil && lag.wait() != nil {
+			panic(http.ErrAbortHandler) // as below
 		}
 		_, gone := u.w.Write(buf[:n])
 		if err == io.EOF || gone != nil {
@@ -114,4 +125,40 @@ func (u *request) stream(resp *http.Response, copier *cache.Copier) error {
 		}
 		_ = flusher.Flush() // as above
 	}
+}
+
+// A follower sends a client the bytes of a copy in progress. A slow client thus does not delay the
+// copy, for which others wait.
+type follower struct {
+	ends chan int64
+	wait func() error // ends it, once it has sent all bytes
+}
+
+func follow(w http.ResponseWriter, file io.ReaderAt) *follower {
+	ends, done := make(chan int64, 1), make(chan error, 1)
+	go func() {
+		var sent int64
+		var err error
+		for end := range ends {
+			if err == nil {
+				_, err = io.CopyN(w, io.NewSectionReader(file, sent, end), end-sent)
+				_ = http.NewResponseController(w).Flush() // The client's absence shows in Write.
+			}
+			sent = end
+		}
+		done <- err
+	}()
+	return &follower{ends, sync.OnceValue(func() error {
+		close(ends)
+		return <-done
+	})}
+}
+
+// advance lets the client have the bytes up to an offset. It does not block.
+func (f *follower) advance(end int64) {
+	select {
+	case <-f.ends:
+	default:
+	}
+	f.ends <- end
 }
