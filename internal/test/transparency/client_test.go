@@ -46,10 +46,12 @@ type request struct {
 	scheme      string // of its credential for company, or team: Basic, Bearer or Private-Token
 	account     string
 	file        *file
+	http10      bool // it speaks HTTP/1.0 to the mirror, as nginx does
+	rate        int  // at which it reads, in bytes per second; 0: no limit
 }
 
 func (q request) String() string {
-	return fmt.Sprintf("%s %s by %s at mirror %d, %s %q, %v", q.method, q.url, q.form, q.mirror, q.scheme, q.account, q.header)
+	return fmt.Sprintf("%s %s by %s at mirror %d, %s %q, %v, HTTP/1.0: %t, rate %d", q.method, q.url, q.form, q.mirror, q.scheme, q.account, q.header, q.http10, q.rate)
 }
 
 // A result is what a client has got at the end of the redirects.
@@ -134,7 +136,7 @@ func read(method string, resp *http.Response) result {
 
 // do sends q over the network, with the timeout of its client.
 func (q request) do(origins func(ctx context.Context, _, _ string) (net.Conn, error), mirror *listener) result {
-	began, timer := time.Now(), &idleTimer{timeout: timeouts[q.header.Get("User-Agent")]}
+	began, timer := time.Now(), &idleTimer{timeout: timeouts[q.header.Get("User-Agent")], rate: q.rate}
 	r := q.fetch(func(r *http.Request) (_ *http.Response, err error) {
 		// A client's proxy is set for the listed origins, and for the team's server.
 		proxied := (q.form == proxy || q.form == tunnel) && r.URL.Host != cdn
@@ -177,16 +179,25 @@ func (q request) exchange(conn net.Conn, r *http.Request, proxied bool) (*http.R
 			return nil, errors.New(resp.Status)
 		}
 	}
-	if err := write(conn); err != nil {
+	var text strings.Builder
+	if err := write(&text); err != nil {
+		return nil, err
+	}
+	request := text.String()
+	if q.http10 && (r.URL.Host == mirrorAddr.String() || (proxied && q.form == proxy)) {
+		request = strings.Replace(request, " HTTP/1.1\r\n", " HTTP/1.0\r\n", 1)
+	}
+	if _, err := io.WriteString(conn, request); err != nil {
 		return nil, err
 	}
 	return http.ReadResponse(in, r)
 }
 
-// An idleTimer is a connection whose reads time out.
+// An idleTimer is a connection whose reads time out, and may be slow.
 type idleTimer struct {
 	net.Conn
 	timeout, longest time.Duration
+	rate             int
 }
 
 // Read implements io.Reader.
@@ -195,5 +206,8 @@ func (c *idleTimer) Read(p []byte) (int, error) {
 	c.SetReadDeadline(began.Add(c.timeout))
 	n, err := c.Conn.Read(p)
 	c.longest = max(c.longest, time.Since(began))
+	if c.rate > 0 {
+		wait(time.Duration(n) * time.Second / time.Duration(c.rate))
+	}
 	return n, err
 }

@@ -29,6 +29,7 @@ const (
 	ms       = time.Millisecond
 	lifetime = 30 * time.Second // the max-age of the files that have one
 	hosts    = 3
+	steps    = 45
 	packages = 16 // that a client installs at once
 )
 
@@ -65,10 +66,10 @@ func play(t *testing.T, seed uint64) outcome {
 	h.startMirrors()
 	events := []func(){
 		h.one, h.one, h.one, h.repeat, h.repeat, h.crowd, h.customers, h.rollOut, h.rollOut, h.change, h.change,
-		h.changeAccess, h.pause, h.outage, h.outage, h.otherServer,
+		h.changeAccess, h.pause, h.outage, h.outage, h.otherServer, h.cut, h.refusals,
 	}
-	busyAt, crashAt := rng.IntN(80), rng.IntN(120)
-	for h.outcome.step = range 40 {
+	busyAt, crashAt := rng.IntN(2*steps), rng.IntN(3*steps)
+	for h.outcome.step = range steps {
 		switch h.outcome.step {
 		case busyAt:
 			h.installInOutage()
@@ -89,7 +90,7 @@ func play(t *testing.T, seed uint64) outcome {
 const ordinaryFiles = 5
 
 func (h *history) drawFiles() {
-	rng, s := h.rng, state{modified: map[*file]time.Time{}, gone: map[*file]bool{}}
+	rng, s := h.rng, state{modified: map[*file]time.Time{}, gone: map[*file]bool{}, status: map[*file]int{}}
 	rarely := func() bool { return rng.IntN(5) == 0 }
 	for i := range ordinaryFiles {
 		f := &file{
@@ -113,6 +114,10 @@ func (h *history) drawFiles() {
 	}
 	for i := range packages {
 		f := &file{Host: public, Path: fmt.Sprintf("/p%d", i), Size: 150_000, Validator: "etag", CacheControl: "public, max-age=30"}
+		h.origins.files = append(h.origins.files, f)
+	}
+	for i := range steps { // for refusals
+		f := &file{Host: public, Path: fmt.Sprintf("/r%d", i), Size: pick(rng, 3000, 100_000, 300_000), Validator: pick(rng, "etag", "weak"), FirstByte: 900 * ms}
 		h.origins.files = append(h.origins.files, f)
 	}
 	for _, f := range h.origins.files {
@@ -178,6 +183,10 @@ func (h *history) plain(f *file) request {
 		mirror: h.rng.IntN(len(h.mirrors)), form: pick(h.rng, byPath, byPath, proxy), method: http.MethodGet, url: f.url(), file: f,
 		scheme: h.scheme, account: pick(h.rng, "", "ann", "ann", "bob"),
 		header: http.Header{"User-Agent": {pick(h.rng, slices.Sorted(maps.Keys(timeouts))...)}},
+	}
+	q.http10 = h.rng.IntN(4) == 0
+	if h.rng.IntN(8) == 0 {
+		q.rate = pick(h.rng, 10_000, 100_000)
 	}
 	q.header.Set("Accept", pick(h.rng, "*/*", "application/vnd.pypi.simple.v1+html"))
 	if h.rng.IntN(2) == 0 {
@@ -246,6 +255,7 @@ func (h *history) setState(change func(*state)) {
 	states, _ := h.origins.snapshot()
 	s := states[len(states)-1]
 	s.since, s.modified, s.gone = time.Now(), maps.Clone(s.modified), maps.Clone(s.gone)
+	s.status = maps.Clone(s.status)
 	change(&s)
 	h.origins.update(func() { h.origins.states = append(states, s) })
 	wait(time.Second)
@@ -260,11 +270,40 @@ func (h *history) changeAccess() {
 	})
 }
 
-// rollOut releases a version that all hosts fetch, each in its own way, at once or in turn.
-func (h *history) rollOut() {
+// refusals has many clients ask together, twice, for a file that the origin refuses. Then it
+// appears.
+func (h *history) refusals() {
+	f := h.origins.files[ordinaryFiles+packages+h.outcome.step]
+	status := pick(h.rng, 400, 404, 404, 429, 503)
+	h.setState(func(s *state) { s.status[f] = status })
+	var all []request
+	for range 12 {
+		q := h.plain(f)
+		q.rate = 0
+		all = append(all, q)
+	}
+	h.checkRefusals(all, h.send("refusal", all...), 3)
+	wait(pick(h.rng, time.Second, 20*time.Second))
+	h.checkRefusals(all, h.send("refusal", all...), 1)
+	wait(2 * time.Minute) // as after an outage
+	h.release(f)
+}
+
+// cut requests a new version while the origins end each body halfway.
+func (h *history) cut() {
 	f := h.file()
+	h.setState(func(s *state) { s.modified[f] = s.since })
+	q := h.plain(f)
+	q.http10 = true
+	h.during(cutting, func(class string) { h.send(class, q, h.any(f)) })
+}
+
+func (h *history) rollOut() { h.release(h.file()) }
+
+// release releases a version that all hosts fetch, each in its own way, at once or in turn.
+func (h *history) release(f *file) {
 	wait(2 * lifetime)
-	h.setState(func(s *state) { s.modified[f], s.gone[f] = s.since, false })
+	h.setState(func(s *state) { s.modified[f], s.gone[f], s.status[f] = s.since, false, 0 })
 	first := h.plain(f)
 	var all []request
 	for i := range 2 * len(h.mirrors) {
@@ -313,7 +352,7 @@ func (h *history) outage() {
 // installInOutage fetches many files at once from one peer.
 func (h *history) installInOutage() {
 	var all []request
-	for _, f := range h.origins.files[ordinaryFiles:] {
+	for _, f := range h.origins.files[ordinaryFiles:][:packages] {
 		q := h.plain(f)
 		q.mirror, q.form = 0, byPath
 		all = append(all, q)
@@ -358,7 +397,7 @@ func (h *history) send(class string, all ...request) []result {
 		name := fmt.Sprint(h.outcome.requests)
 		clients.Go(func() {
 			twin, want, began := q, make(chan result), time.Now()
-			twin.form = direct
+			twin.form, twin.rate = direct, 0
 			go func() { want <- twin.do(dial, nil) }()
 			results[i] = q.do(dial, h.mirrors[q.mirror])
 			if h.check(q, began, results[i], <-want) {

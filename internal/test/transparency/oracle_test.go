@@ -19,6 +19,7 @@ import (
 //  3. What has succeeded also succeeds in an outage, as far as docs/packages.md promises.
 //  4. A file that is not personal leaves the origin once.
 //  5. Nothing is clearly slower, or takes more copies, than with a release (releases_test.go).
+//  6. Clients that the origin refuses do not wait for each other.
 
 // maxDelay is how long the guide lets a client wait for the download of another.
 const maxDelay = 6 * time.Second
@@ -52,6 +53,9 @@ func (h *history) violate(requirement int, format string, args ...any) {
 func (h *history) noteTime(name, class string, q request, got result) {
 	if q.file.FirstByte > time.Second || q.file.Transfer > time.Second {
 		class = slowOrigin
+	}
+	if q.rate > 0 { // Its own delay would hide that of the others in a sum.
+		class += ", slow reader"
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -182,6 +186,19 @@ func (h *history) checkOutage(q request, before, got result) {
 	isFresh := q.file.says("max-age=30") && got.text == "tapestry; hit" // Requirement 1 has checked its age.
 	if answered && !isFresh && !h.seemsDown(q) && isStored(q.file) && !q.file.says("must-revalidate") && !got.equals(before) {
 		h.violate(3, "%v: %v in an outage, after %v", q, got, before)
+	}
+}
+
+// checkRefusals applies requirement 6. A client may wait for the given number of requests.
+func (h *history) checkRefusals(all []request, results []result, requests time.Duration) {
+	for i, got := range results {
+		limit := requests * (all[i].file.FirstByte + 800*ms) // An outage also takes a lookup.
+		if h.outcome.crashed {
+			limit += maxDelay
+		}
+		if got.took > limit {
+			h.violate(6, "%v: %v, want at most %v", all[i], got, limit)
+		}
 	}
 }
 

@@ -53,7 +53,8 @@ type state struct {
 	since    time.Time
 	modified map[*file]time.Time // which identifies the version
 	gone     map[*file]bool
-	revoked  string // an account
+	status   map[*file]int // of the files that are refused to everyone
+	revoked  string        // an account
 }
 
 // An outage is how all origins fail.
@@ -64,6 +65,7 @@ const (
 	refusing    outage = "refusing connections"
 	unavailable outage = "503"
 	hanging     outage = "hanging"
+	cutting     outage = "ending each body halfway"
 	backendDown outage = "hanging behind a working home page"
 )
 
@@ -137,7 +139,7 @@ func (o *origins) handler(viaMirror bool) http.Handler {
 		case outage == hanging, outage == backendDown && r.URL.Path != "/":
 			<-r.Context().Done()
 		case r.Host != f.Host || sleep(r.Context(), f.FirstByte):
-			paced := &pacedWriter{ResponseWriter: w, ctx: r.Context(), file: f, count: func(n int) {
+			paced := &pacedWriter{ResponseWriter: w, ctx: r.Context(), file: f, cuts: outage == cutting, count: func(n int) {
 				if viaMirror {
 					o.update(func() { o.sent[f.Path] += n })
 				}
@@ -152,6 +154,8 @@ func (o *origins) respond(w http.ResponseWriter, r *http.Request, s state) {
 	f, account := o.fileAt(r.URL.Path), accountOf(r.Header)
 	w.Header().Set("Date", time.Now().UTC().Format(http.TimeFormat))
 	switch {
+	case s.status[f] != 0:
+		w.WriteHeader(s.status[f])
 	case f.Path == "" || s.gone[f] || (r.Host != f.Host && r.Host != f.Redirect):
 		w.WriteHeader(http.StatusNotFound)
 	case r.Host == company && account == "" && o.refusal != http.StatusOK:
@@ -230,6 +234,8 @@ type pacedWriter struct {
 	ctx   context.Context
 	file  *file
 	count func(int)
+	cuts  bool
+	sent  int
 }
 
 // WriteHeader implements http.ResponseWriter.
@@ -247,6 +253,10 @@ func (w *pacedWriter) Write(p []byte) (int, error) {
 	for part := range slices.Chunk(p, size/20) {
 		if !sleep(w.ctx, w.file.Transfer*time.Duration(len(part))/time.Duration(size)) {
 			return 0, w.ctx.Err()
+		}
+		w.sent += len(part)
+		if w.cuts && w.sent > size/2 {
+			panic(http.ErrAbortHandler)
 		}
 		w.ResponseWriter.Write(part)
 		if err := http.NewResponseController(w.ResponseWriter).Flush(); err != nil {

@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"testing"
 )
 
@@ -35,9 +36,10 @@ func serve(t *testing.T, h http.Handler) *listener {
 
 func (l *listener) dial(ctx context.Context) (net.Conn, error) {
 	client, server := net.Pipe()
+	reset := new(atomic.Bool)
 	select {
-	case l.conns <- acceptedConn{server}:
-		return client, nil
+	case l.conns <- acceptedConn{server, reset}:
+		return dialedConn{client, reset}, nil
 	case <-l.closed:
 		return nil, errors.New("connection refused")
 	case <-ctx.Done():
@@ -64,7 +66,31 @@ func (l *listener) Close() error {
 // Addr implements net.Listener.
 func (l *listener) Addr() net.Addr { return mirrorAddr }
 
-type acceptedConn struct{ net.Conn }
+// A dialedConn tells a reset from a regular end, as TCP does.
+type dialedConn struct {
+	net.Conn
+	reset *atomic.Bool
+}
+
+// Read implements io.Reader.
+func (c dialedConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if err == io.EOF && c.reset.Load() {
+		err = errors.New("connection reset")
+	}
+	return n, err
+}
+
+type acceptedConn struct {
+	net.Conn
+	reset *atomic.Bool
+}
+
+// SetLinger selects whether Close resets the connection.
+func (c acceptedConn) SetLinger(seconds int) error {
+	c.reset.Store(seconds == 0)
+	return nil
+}
 
 // LocalAddr implements net.Conn.
 func (acceptedConn) LocalAddr() net.Addr { return mirrorAddr }

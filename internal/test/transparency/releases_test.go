@@ -80,7 +80,7 @@ func compare(current outcome, releases []outcome) map[string]string {
 			if current.crashed {                                   // The releases differ in which request is the first to meet the dead peer.
 				slack += 4 * time.Second
 			}
-			if class == slowOrigin { // A release may have stopped waiting because an earlier client has failed.
+			if strings.HasPrefix(class, slowOrigin) { // A release may have stopped waiting because an earlier client has failed.
 				slack += 3 * time.Second
 			}
 			if sum.current > sum.old*3/2+slack {
