@@ -280,7 +280,7 @@ func TestIndexLinksToMirror(t *testing.T) {
 			"/links/", "text/html", "uv/0.9", `<a href=" HTTPS:&#x2F;&#x2F;Listed.example:443/a?b&amp;c" data-requires-python="&gt;=3"><a href="https://files.example:443/d">`,
 			`<a href="/https/listed.example/a?b&amp;c" data-requires-python="&gt;=3"><a href="/https/files.example/d">`,
 		},
-		{"/simple/a/", python, "uv/0.9", `<base href="https://listed.example/a/"><a href=b><a href=/c>`, `<base href="/https/listed.example/a/"><a href=b><a href="/https/listed.example/c">`},
+		{"/simple/a/", python, "uv/0.9", `<base href="https://listed.example/a/"><a href=b><a href=/c>`, `<base href="` + at + `listed.example/a/"><a href=b><a href="/https/listed.example/c">`},
 		{"/simple/a/", python, "uv/0.9", `<base href="https://other.example/a/"><a href=/c><a href="/cut`, `<base href="https://other.example/a/"><a href="https://other.example/c"><a href="/cut`},
 		{"/index.yaml", "", "Helm/4.2", `{"urls":["https:\/\/listed.example\/a.tgz", "/b.tgz"]}`, `{"urls":["` + at + `listed.example/a.tgz", "` + at + `files.example/b.tgz"]}`},
 		{"/a", corgi, "pnpm/10 npm/? node/22", `{"tarball":"https://listed.example/a.tgz"}`, `{"tarball":"` + at + `listed.example/a.tgz"}`},

@@ -19,8 +19,8 @@ import (
 // An index links to archives by absolute URLs, which would lead clients past the mirror. Indexes
 // are the only bodies that the mirror rewrites.
 
-// These are the numbers of bytes up to which a link in JSON or YAML, and a tag with one in HTML, are
-// certain to be rewritten.
+// These are the numbers of bytes up to which a link in JSON or YAML, and a tag with one in HTML,
+// are certain to be rewritten.
 const (
 	maxLink = 2 << 10
 	maxTag  = 64 << 10
@@ -275,9 +275,13 @@ func (w *indexWriter) replaceHref(tag html.Token) bool {
 	if start == "" || err != nil {
 		return false
 	}
+	mirrored := w.links.atMirror(resolved.String())
 	if tag.Data == "base" && w.document == nil {
 		w.document = resolved
+		if strings.HasPrefix(mirrored, "/") { // uv accepts only an absolute base.
+			mirrored = w.base + mirrored
+		}
 	}
-	tag.Attr[i].Val = w.links.atMirror(resolved.String()) + link[len(start):]
+	tag.Attr[i].Val = mirrored + link[len(start):]
 	return tag.Attr[i].Val != link
 }

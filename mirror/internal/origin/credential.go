@@ -149,8 +149,8 @@ func rank(key, host, repository string) int {
 	return 1
 }
 
-// get returns the best entry that is not empty, or else the credential helper that has the login. It
-// decodes no other entries, so that a malformed one does not affect them.
+// get returns the best entry that is not empty, or else the credential helper that has the login.
+// It decodes no other entries, so that a malformed one does not affect them.
 func (c dockerConfig) get(host, repository string) (found auth.Credential, helper string, err error) {
 	keys := slices.DeleteFunc(slices.Sorted(maps.Keys(c.Auths)), func(key string) bool { return rank(key, host, repository) == 0 })
 	slices.SortStableFunc(keys, func(a, b string) int { return rank(b, host, repository) - rank(a, host, repository) })

@@ -11,7 +11,8 @@ import (
 
 var errAppeared = errors.New("a refused file has appeared")
 
-// consultOrigin takes the step check or recheck. It returns an error only if it has written nothing.
+// consultOrigin takes the step check or recheck. It returns an error only if it has written
+// nothing.
 func (u *request) consultOrigin(step action) error {
 	if step == recheck {
 		if u.turn != nil { // A peer has reported the refusal, of which the waiting clients know nothing.
