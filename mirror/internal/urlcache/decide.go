@@ -14,12 +14,24 @@ const (
 	relay        action = iota // the client's request goes to the origin
 	serveFresh                 // the origin's headers allow a stored response, from here or a peer
 	serveChecked               // the origin has confirmed it since the client has arrived
+	recheck                    // a GET at once, because the origin is likely to refuse it again
 	awaitTurn                  // one client of this host goes on at a time
 	checkHead                  // this host has a copy, which the origin can confirm
 	askPeers                   // they may have a fresh response, or a better validator
 	awaitElected               // one host asks the origin first
 	check                      // a GET, with the best validator
 	serveStale                 // the origin has failed
+)
+
+// A phase is the latest step that a request has taken before its check. It may skip any.
+type phase int
+
+const (
+	began  phase = iota
+	queued       // it has the turn, or has stopped waiting for it
+	sentHead
+	askedPeers
+	awaitedElected
 )
 
 // A situation is what a request knows.
@@ -38,7 +50,13 @@ type situation struct {
 	noHead   bool // the origin has recently refused a HEAD, or been slow at one
 	down     bool // its latest reply was a failure, so no host is likely to get a body
 
-	hadTurn, sentHead, askedPeers, awaitedElected, failed bool
+	// refused means that the latest response was no success, retried that the latest check of this
+	// host has failed, and appeared that a recheck has succeeded, whose body is still unread.
+	refused, retried, appeared bool
+
+	phase   phase
+	hasTurn bool
+	failed  bool // the origin has failed for this request
 }
 
 // decide returns the next step of a request.
@@ -58,17 +76,21 @@ func decide(s situation) action {
 		return serveFresh
 	case usable && s.latest.time.After(s.arrived): // An earlier check may name a replaced version.
 		return serveChecked
-	case shared && !s.hadTurn:
+	case s.appeared && usable && s.latest.Digest != "":
+		return check
+	case s.refused && !s.appeared && !usable:
+		return recheck
+	case shared && s.phase < queued && (s.appeared || !s.retried):
 		return awaitTurn
-	case checkable && s.private && shared && !s.sentHead && !s.noHead:
+	case checkable && s.private && shared && s.phase < sentHead && !s.noHead:
 		return checkHead
 	case checkable && !shared:
 		return check
 	case held && !checkable && s.latest.Lifetime == 0 && lifetime == 0: // Every request needs the origin's body.
 		return check
-	case s.private && !s.askedPeers && !s.unshared:
+	case s.private && s.phase < askedPeers && !s.unshared:
 		return askPeers
-	case s.private && !s.awaitedElected && shared && !(s.down && usable):
+	case s.private && s.hasTurn && s.phase < awaitedElected && shared && !(s.down && usable):
 		return awaitElected
 	}
 	return check

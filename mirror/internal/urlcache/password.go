@@ -55,7 +55,7 @@ const maxReplay = 16 << 20
 // Serve responds as the origin would. It returns an error only if it has written nothing.
 func (c *Cache) Serve(w http.ResponseWriter, r Request) error {
 	if !MayBeForOther(r.Request) || r.Proxied {
-		return c.serve(w, r, nil, false)
+		return c.serve(w, r, nil, ordinary)
 	}
 	p, err := c.Gate.Identify(r.Context(), "any origin", r.Header.Get("Authorization"))
 	if err != nil {
@@ -63,8 +63,10 @@ func (c *Cache) Serve(w http.ResponseWriter, r Request) error {
 	}
 	r.challenge = challenge{r.Target.Scheme + "://" + r.Target.Host, responses.Key{Method: "OWNER"}.For(string(p))}
 	_, isForOther := c.otherOwner(r.challenge)
-	mayWithhold := !c.Gate.GetsPasswords(r.Target)
-	if mayWithhold && (isForOther || !c.challenged.Has(r.challenge)) {
+	if c.Gate.GetsPasswords(r.Target) {
+		return c.serve(w, r, nil, ordinary)
+	}
+	if isForOther || !c.challenged.Has(r.challenge) {
 		body, err := io.ReadAll(io.LimitReader(r.Body, maxReplay))
 		if err != nil {
 			return err
@@ -72,7 +74,7 @@ func (c *Cache) Serve(w http.ResponseWriter, r Request) error {
 		anonymous := r.withoutPassword()
 		anonymous.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body), r.Body))
 		r.Body = io.NopCloser(bytes.NewReader(body))
-		if err := c.serve(w, anonymous, &r, false); err != errChallenged {
+		if err := c.serve(w, anonymous, &r, ordinary); err != errChallenged {
 			return err
 		}
 		if len(body) == maxReplay {
@@ -80,7 +82,23 @@ func (c *Cache) Serve(w http.ResponseWriter, r Request) error {
 			return nil
 		}
 	}
-	return c.serve(w, r, nil, mayWithhold)
+	c.awaitProbes(r.Context(), r.challenge)
+	if _, isForOther := c.otherOwner(r.challenge); isForOther {
+		return c.Serve(w, r)
+	}
+	return c.serve(w, r, nil, challenged)
+}
+
+// awaitProbes waits for the probes that may show a password to belong to another origin.
+func (c *Cache) awaitProbes(ctx context.Context, asked challenge) {
+	for done, value := range c.probes.Range {
+		if other := value.(challenge); other.password == asked.password && other.origin != asked.origin {
+			select {
+			case <-done.(chan struct{}):
+			case <-ctx.Done(): // The request then sends nothing.
+			}
+		}
+	}
 }
 
 func (r Request) withoutPassword() Request {
@@ -89,12 +107,12 @@ func (r Request) withoutPassword() Request {
 	return r
 }
 
-func (c *Cache) serve(w http.ResponseWriter, r Request, withheld *Request, challenged bool) error {
+func (c *Cache) serve(w http.ResponseWriter, r Request, withheld *Request, role role) error {
 	u, err := c.newRequest(w, r)
 	if err != nil {
 		return err
 	}
-	u.withheld, u.challenged = withheld, challenged
+	u.withheld, u.role = withheld, role
 	return u.run()
 }
 
@@ -102,7 +120,7 @@ func (c *Cache) serve(w http.ResponseWriter, r Request, withheld *Request, chall
 // it has.
 func (u *request) explainRefusal(resp *http.Response) (_ bool, err error) {
 	host, status := u.Target.Host, resp.StatusCode
-	if status == http.StatusNotFound && !u.hasCredentials && u.cache.Gate.GetsPasswords(u.Target) {
+	if status == http.StatusNotFound && !u.hasCredentials() && u.cache.Gate.GetsPasswords(u.Target) {
 		u.advise(status, "the client has sent no password for the private origin "+host+"; it must look that up by the mirror's address")
 	}
 	asks, isRedirect := status == http.StatusUnauthorized, resp.Header.Get("Location") != "" && status/100 == 3
@@ -142,17 +160,26 @@ func (u *request) explainRefusal(resp *http.Response) (_ bool, err error) {
 }
 
 // noteOwner records that the origin has accepted the client's password, if it has needed it.
+// The probes for that would double the delay of a slow origin, so the client does not wait.
 func (u *request) noteOwner(status int) {
 	if !MayBeForOther(u.Request.Request) || u.Proxied {
 		return
 	}
 	c, sent := u.cache, u.challenge
 	owner, isForOther := c.otherOwner(sent)
-	if isForOther || (owner == "" && !u.neededPassword(status)) {
+	if isForOther {
 		return
 	}
-	c.owners.Put(sent.password, sent.origin)
-	c.put(sent.password, responses.Response{Status: http.StatusOK, Body: []byte(sent.origin), Time: time.Now()}) // It also defers the eviction.
+	prober, done := u.clone(), make(chan struct{})
+	c.probes.Store(done, sent)
+	c.group.Go(func() { // A stopped group leaves done open, so that a closed mirror sends the password nowhere else.
+		defer close(done)
+		defer c.probes.Delete(done)
+		if owner != "" || prober.neededPassword(status) {
+			c.owners.Put(sent.password, sent.origin)
+			c.put(sent.password, responses.Response{Status: http.StatusOK, Body: []byte(sent.origin), Time: time.Now()}) // It also defers the eviction.
+		}
+	})
 }
 
 // neededPassword reports whether an origin that has responded with status has accepted the

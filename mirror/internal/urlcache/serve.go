@@ -119,7 +119,7 @@ func (u *request) downloaded(e representation, d blobs.Digest, size int64) {
 }
 
 func (u *request) noteUse() {
-	if !u.hasCredentials {
+	if !u.hasCredentials() {
 		u.cache.Gate.NoteUse(u.Context(), responses.Name{Digest: u.name})
 	}
 }
@@ -156,7 +156,7 @@ func (u *request) serve(e representation, why basis) error {
 func (u *request) respond(e representation, why basis, body func(*http.Request) error) error {
 	h := u.w.Header()
 	before := h.Clone()
-	if e.Status == http.StatusOK && !e.borrowed && why != stale {
+	if e.Status == http.StatusOK && !e.borrowed && u.failure == nil { // A slow origin may have accepted it at a peer.
 		u.noteOwner(e.Status)
 	}
 	u.setHeader(e.Header, why)

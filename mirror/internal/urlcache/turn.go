@@ -2,7 +2,6 @@ package urlcache
 
 import (
 	"context"
-	"net/http"
 	"time"
 )
 
@@ -18,15 +17,12 @@ func (u *request) awaitTurn() {
 		case <-other.(chan struct{}):
 		case <-u.Context().Done():
 		case <-time.After(turnTimeout - time.Since(u.arrived)):
-			u.hadTurn, u.awaitedElected = true, true
+			u.phase = queued
 		}
 	} else {
-		u.turn, u.hadTurn = own, true
+		u.turn, u.phase = own, queued
 	}
 	u.recall()
-	if taken && u.latest().Status > http.StatusOK { // Each client needs its own refusal, so they do not queue.
-		u.hadTurn, u.awaitedElected = true, true
-	}
 }
 
 func (u *request) endTurn() {
@@ -39,7 +35,7 @@ func (u *request) endTurn() {
 
 // awaitElected learns the result of the elected host, unless that is this one.
 func (u *request) awaitElected() {
-	u.awaitedElected = true
+	u.phase = awaitedElected
 	ctx, cancel := context.WithDeadline(u.Context(), u.arrived.Add(turnTimeout))
 	defer cancel()
 	holder, mine := u.cache.Blobs.Elect(u.Context(), u.name)
@@ -49,10 +45,5 @@ func (u *request) awaitElected() {
 		if learn(holder, record) || time.Since(asked) < awaitTimeout {
 			break
 		}
-	}
-	// If most of the wait was for a refusal, the other clients here need not wait for this one's too.
-	waited := time.Since(u.arrived)
-	if e := u.latest(); !mine && e.peer.ID == holder.ID && e.Status > http.StatusOK && e.time.After(u.arrived.Add(-waited)) {
-		u.endTurn()
 	}
 }
