@@ -16,6 +16,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/internal/gate"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/preheat"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
+
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // pinsFile lists the pinned images and models, in the cache directory.
@@ -46,7 +48,7 @@ func newPins(g *gate.Gate, dir string) *pins {
 }
 
 func (p *pins) load() (all []pin, err error) {
-	text, err := os.ReadFile(p.path)
+	text, err := input.ReadBytes(p.path, input.MaxIndex)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

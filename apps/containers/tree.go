@@ -14,6 +14,8 @@ import (
 	"syscall"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
+
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // tree is a file system below a root directory, with changes that have not been written yet. Names
@@ -85,7 +87,7 @@ func (t *tree) readDisk(name string) ([]byte, error) {
 	case !info.Mode().IsRegular():
 		return nil, fmt.Errorf("%s is not a regular file", t.display(name))
 	}
-	text, err := os.ReadFile(t.osPath(name))
+	text, err := input.ReadBytes(t.osPath(name), input.MaxFile)
 	return append([]byte{}, text...), err
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -61,7 +62,7 @@ func (l listener) isService() bool {
 func (l listener) covers(other listener) bool {
 	ip, otherIP := l.addr.Addr(), other.addr.Addr()
 	wildcard := runtime.GOOS == "linux" && ip.IsUnspecified() && (l.network == "tcp" || ip.Is4() == otherIP.Is4())
-	return l.addr.Port() != 0 && l.port() == other.port() && (ip == otherIP || wildcard)
+	return l.addr.Port() != 0 && l.addr.Port() == other.addr.Port() && l.network[:3] == other.network[:3] && (ip == otherIP || wildcard)
 }
 
 // holds reports whether a restart would free the port of l.
@@ -84,7 +85,7 @@ func (p *plan) checkListen() error {
 		}
 		l, ok := overlayListener(a)
 		if ok {
-			p.listeners = append(p.listeners, l)
+			p.listeners[l.addr.Port()] = append(p.listeners[l.addr.Port()], l)
 		}
 		if ok && p.running.holds(l) { // Only the IP address can be tried.
 			a, err = manet.FromNetAddr(net.TCPAddrFromAddrPort(netip.AddrPortFrom(l.addr.Addr(), 0)))
@@ -126,12 +127,12 @@ func (p *plan) addListener(setting, address string, retried bool) error {
 	if err != nil {
 		return err
 	}
-	for _, other := range p.listeners {
+	for _, other := range p.listeners[l.addr.Port()] {
 		if l.covers(other) || other.covers(l) {
 			return fmt.Errorf("%s: %s: address already in use by the setting %s; choose another port", setting, address, other.setting)
 		}
 	}
-	p.listeners = append(p.listeners, l)
+	p.listeners[l.addr.Port()] = append(p.listeners[l.addr.Port()], l)
 	if retried && l.addr.Port() != 0 {
 		p.retried = append(p.retried, l)
 		return nil
@@ -223,7 +224,7 @@ func (d *Daemon) ports() []string {
 		return nil
 	}
 	all := d.boundPorts()
-	for _, l := range s.plan.listeners {
+	for _, l := range slices.Concat(slices.Collect(maps.Values(s.plan.listeners))...) {
 		if l.isService() && l.addr.Port() != 0 {
 			all = append(all, l.port())
 		}

@@ -39,9 +39,9 @@ type plan struct {
 	fileSeeds      []bootstrap.Seed
 	options        []tapestry.Option // those that depend on the settings alone
 	services       tunnel.Settings
-	checkCAs       []string // the contents of the files that its option check-ca names
-	listeners      []listener
-	retried        []listener // those that need not be available at the start
+	checkCAs       []string              // the contents of the files that its option check-ca names
+	listeners      map[uint16][]listener // by port
+	retried        []listener            // those that need not be available at the start
 }
 
 // A predecessor is a running daemon, whose socket and ports a restart would free.
@@ -57,7 +57,7 @@ type predecessor struct {
 // prepare decides whether a configuration is valid, for Start, Reread and Check alike. Every check
 // of a setting belongs here or in config.Load. It writes nothing.
 func prepare(cfg config.Config, running predecessor) (*plan, error) {
-	p := &plan{cfg: cfg, running: running}
+	p := &plan{cfg: cfg, running: running, listeners: map[uint16][]listener{}}
 	for _, step := range []func() error{
 		p.readSeeds, p.readState, p.selectOverlay, p.readAllowed, p.readAdmission, p.readSecrets, p.checkListen,
 		p.checkTokenSeeds, p.selectOptions, p.checkAttributes, p.checkServices, p.checkSocket, p.checkMirror,

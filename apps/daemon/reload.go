@@ -157,7 +157,7 @@ func (d *Daemon) apply(now, next *plan) error {
 func (d *Daemon) startableServices(next *plan) (s tunnel.Settings, deferred []string) {
 	taken := func(address string) bool {
 		l, err := newListener("", "tcp", address)
-		return err == nil && slices.ContainsFunc(d.initial.listeners, func(old listener) bool {
+		return err == nil && slices.ContainsFunc(d.initial.listeners[l.addr.Port()], func(old listener) bool {
 			return !old.isService() && (old.covers(l) || l.covers(old))
 		})
 	}
@@ -198,7 +198,7 @@ func (g *guard) overlaySecrets(next *plan) ([]string, error) {
 func (g *guard) retireSecretsDespiteError(running predecessor) (applied []string) {
 	private := g.privateOverlay()
 	running.token = g.initial.token
-	p := &plan{cfg: g.initial.cfg, running: running}
+	p := &plan{cfg: g.initial.cfg, running: running, listeners: map[uint16][]listener{}}
 	if isStream(private.Path) || p.selectOverlay() != nil {
 		return nil
 	}

@@ -57,7 +57,7 @@ func TestReloadNarrowsServicesDespiteError(t *testing.T) {
 }
 
 func TestDeferredProxyKeepsPins(t *testing.T) {
-	d := &Daemon{initial: &plan{listeners: []listener{must(newListener("http", "tcp", "127.0.0.1:1080"))}}}
+	d := &Daemon{initial: &plan{listeners: map[uint16][]listener{1080: {must(newListener("http", "tcp", "127.0.0.1:1080"))}}}}
 	proxy := must(tunnel.ParseProxy("1080", []string{"db peer=" + testPeer(1).String()}))
 	s, deferred := d.startableServices(&plan{services: tunnel.Settings{Proxy: proxy}})
 	if len(deferred) != 1 || s.Proxy.Listen != "" || len(s.Proxy.Names) != 1 {

@@ -25,6 +25,8 @@ import (
 	"github.com/multiformats/go-multibase"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/unixsocket"
+
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // API is a client of Kubo's RPC API. It uses the commands id, key/sign, pin/ls and refs/local.
@@ -69,7 +71,7 @@ func endpoint(at string) (*url.URL, error) {
 	if !filepath.IsAbs(at) {
 		return nil, fmt.Errorf("%q: want the URL of Kubo's RPC API, such as http://127.0.0.1:5001, or the absolute path of its repository", at)
 	}
-	text, err := os.ReadFile(filepath.Join(at, "api"))
+	text, err := input.ReadBytes(filepath.Join(at, "api"), input.MaxKeyFile)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the address of Kubo's RPC API, which is in its repository while Kubo runs: %w", err)
 	}

@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
+
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 const (
@@ -43,7 +45,7 @@ func (r *readOnlyDirs) load(record *Record) {
 		return
 	}
 	r.journal = record.path + ".readonly"
-	text, _ := os.ReadFile(r.journal)
+	text, _ := input.ReadBytes(r.journal, input.MaxIndex)
 	for p := range strings.SplitAfterSeq(string(text), "\x00") {
 		if p, ok := strings.CutSuffix(p, "\x00"); ok {
 			r.byPath[p] = unlocked

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
+
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 const (
@@ -82,7 +84,7 @@ func ReadRecord(store, dir string) (*Record, error) {
 	r := &Record{path: filepath.Join(store, hex.EncodeToString(sum[:20]))}
 	r.Format = recordFormat
 	r.Dir = []byte(dir)
-	text, err := os.ReadFile(r.path)
+	text, err := input.ReadBytes(r.path, input.MaxIndex)
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, nil
 	}
@@ -199,7 +201,7 @@ func pruneRecords(store string) {
 		}
 		var r Record
 		path := filepath.Join(store, file.Name())
-		if text, err := os.ReadFile(path); err != nil || r.decode(text) != nil {
+		if text, err := input.ReadBytes(path, input.MaxIndex); err != nil || r.decode(text) != nil {
 			continue
 		}
 		if _, err := os.Stat(string(r.Dir)); errors.Is(err, fs.ErrNotExist) {

@@ -12,8 +12,9 @@ import (
 
 // The size limits of files, in bytes. They stop a wrong path from exhausting memory.
 const (
-	MaxKeyFile = 64 << 10 // a key, secret, token or certificate of one node
-	MaxFile    = 16 << 20 // other text
+	MaxKeyFile = 64 << 10   // a key, secret, token or certificate of one node
+	MaxFile    = 16 << 20   // other text
+	MaxIndex   = 2047 << 20 // state that grows with the number of files
 )
 
 // ReadBytes reads a file, pipe or device of at most limit bytes. It does not read a larger file.

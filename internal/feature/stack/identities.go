@@ -39,10 +39,10 @@ type identity struct {
 var running sync.Map
 
 // softParts are the parts of an identity's data that expire, or that a node can do without. An
-// identity with any other part, such as the votes of a register, is never deleted.
+// identity with any other part, such as a register, is never deleted.
 var softParts = []string{
 	"formats", "generation", "neighbors", "stale-neighbors", "surroundings", "acquaintances",
-	"writers", "received", "guests", "guests-reached", "published",
+	"writers", "votes", "received", "guests", "guests-reached", "published",
 }
 
 func (s *Stack) networkKey(name string) datastore.Key {

@@ -4,12 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"strings"
 	"sync"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
 	"github.com/tapestry-dolr/tapestry/internal/base/lru"
+
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // loopbackNames is the names that were last dialed on the loopback interface. They are persisted,
@@ -24,7 +25,7 @@ type loopbackNames struct {
 
 func loadLoopbackNames(file string) (*loopbackNames, error) {
 	l := &loopbackNames{names: lru.MustNew[string, struct{}](maxHosts), file: file}
-	data, err := os.ReadFile(file)
+	data, err := input.ReadBytes(file, input.MaxFile)
 	if err != nil && file != "" && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("names of servers on the loopback interface: %w", err)
 	}

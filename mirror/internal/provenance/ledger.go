@@ -17,6 +17,8 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
+
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 var logger = logging.Logger("tapestry/mirror")
@@ -67,7 +69,7 @@ type line struct {
 // blobs for which stored returns false.
 func Open(path string, stored func(blobs.Digest) bool) (l *Ledger, existed bool, err error) {
 	l = &Ledger{path: path, stored: stored, entries: map[blobs.Digest]entry{}, byScope: map[string][]blobs.Digest{}}
-	data, err := os.ReadFile(path)
+	data, err := input.ReadBytes(path, input.MaxIndex)
 	if errors.Is(err, fs.ErrNotExist) {
 		return l, false, nil
 	}
