@@ -139,8 +139,7 @@ type clientRates struct {
 	guesses  *rate.Limiter // with a wrong one
 }
 
-// ratesOf returns a client's rate limiters, creating them if necessary. A new client's concurrent
-// first requests may each create some; this race is harmless.
+// ratesOf returns a client's rate limiters, creating them if necessary.
 func ratesOf(clients lru.Cache[netip.Prefix, *clientRates], client netip.Prefix, configured float64) *clientRates {
 	c, ok := clients.Get(client)
 	if !ok {
@@ -153,7 +152,9 @@ func ratesOf(clients lru.Cache[netip.Prefix, *clientRates], client netip.Prefix,
 		if configured == 0 && client.Addr().IsLoopback() {
 			c.requests.SetLimit(rate.Inf)
 		}
-		clients.Add(client, c)
+		if first, ok, _ := clients.PeekOrAdd(client, c); ok { // A concurrent request has made some.
+			return first
+		}
 	}
 	return c
 }
