@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
-
 	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
-
 	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 

@@ -3,6 +3,7 @@ package share
 import (
 	"context"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/ipfs/go-datastore"
@@ -23,11 +24,10 @@ func dirKey(dir string) datastore.Key {
 type mountTable struct {
 	listed    map[string]bool   // empty if the system does not list its mounts
 	unmounted map[string]uint32 // the results of Service.unmountedAbove, by directory
-	found     map[string]bool   // the mount points among those directories
 }
 
 func newMountTable(text string) *mountTable {
-	t := &mountTable{map[string]bool{}, map[string]uint32{}, map[string]bool{}}
+	t := &mountTable{map[string]bool{}, map[string]uint32{}}
 	for _, point := range parseMounts(text, "/") {
 		t.listed[point] = true
 	}
@@ -44,7 +44,7 @@ func (t *mountTable) isMountPoint(dir string) bool {
 
 // unmountedAbove returns a set of the directories above name that have been mount points, but are
 // none now. Bit n stands for the directory with n separators. Bit 0 is always set, so that the
-// records of release 0.10.0 can be told apart.
+// records of release 0.10.0 can be told apart. It records the present mount points.
 func (s *Service) unmountedAbove(ctx context.Context, t *mountTable, name string) uint32 {
 	dir := filepath.Dir(name)
 	if dir == filepath.Dir(dir) {
@@ -53,7 +53,7 @@ func (s *Service) unmountedAbove(ctx context.Context, t *mountTable, name string
 	if t.unmounted[dir] == 0 {
 		set := s.unmountedAbove(ctx, t, dir)
 		if t.isMountPoint(dir) {
-			t.found[dir] = true
+			s.saveMount(ctx, dir)
 		} else if wasMounted, err := s.store.mounts.Has(ctx, dirKey(dir)); wasMounted || err != nil {
 			set |= 1 << min(strings.Count(dir, string(filepath.Separator)), 31)
 		}
@@ -62,39 +62,42 @@ func (s *Service) unmountedAbove(ctx context.Context, t *mountTable, name string
 	return t.unmounted[dir]
 }
 
-// noteMounts records the mount points above files that exist, and notes in each file the former
-// mount points above it: it is not on their disks.
-func (s *Service) noteMounts(ctx context.Context, t *mountTable, items []content.Item) error {
-	for i := range items {
-		items[i].Unmounted = s.unmountedAbove(ctx, t, items[i].Name)
+// noteMounts records the mount points above files that have been hashed, and notes in each file the
+// former mount points above it: it is not on their disks. Disks come and go during hashing, and an
+// access may mount one, so the file must exist between two tables that both lack the disk.
+func (s *Service) noteMounts(ctx context.Context, readTable func() string, items []content.Item) *mountTable {
+	t := newMountTable(readTable())
+	for i, item := range items {
+		items[i].Unmounted = s.unmountedAbove(ctx, t, item.Name)
+		if items[i].Unmounted > 1 && isAbsent(item.Name) {
+			items[i].Unmounted = 1
+		}
 	}
-	return s.saveMounts(ctx, t.found)
+	if slices.ContainsFunc(items, func(i content.Item) bool { return i.Unmounted > 1 }) {
+		t = newMountTable(readTable())
+		for i, item := range items {
+			items[i].Unmounted &= s.unmountedAbove(ctx, t, item.Name)
+		}
+	}
+	return t
 }
 
 // noteMountsOf records the mount points above stored files, which releases up to 0.9.0 have not
 // done. It does not touch their disks, which may hang.
-func (s *Service) noteMountsOf(ctx context.Context, table string) error {
-	points := map[string]bool{}
+func (s *Service) noteMountsOf(ctx context.Context, table string) {
 	for _, point := range parseMounts(table, "/") {
-		if known, _ := s.store.mounts.Has(ctx, dirKey(point)); !known && s.index.HasBelow(point) { // saveMounts reports an error.
-			points[point] = true
+		if s.index.HasBelow(point) {
+			s.saveMount(ctx, point)
 		}
 	}
-	return s.saveMounts(ctx, points)
 }
 
-func (s *Service) saveMounts(ctx context.Context, points map[string]bool) error {
-	if len(points) == 0 {
-		return nil
-	}
-	return commit(ctx, s.store.mounts, func(b datastore.Batch) error {
-		for point := range points { // unordered: the keys are independent
-			if err := b.Put(ctx, dirKey(point), nil); err != nil {
-				return err
-			}
+func (s *Service) saveMount(ctx context.Context, point string) {
+	if known, _ := s.store.mounts.Has(ctx, dirKey(point)); !known { // Put reports an error.
+		if err := s.store.mounts.Put(ctx, dirKey(point), nil); err != nil {
+			s.cfg.Log.Warn("could not record the mount points of published files", "error", err)
 		}
-		return nil
-	})
+	}
 }
 
 // isUnplugged reports whether a disk above a file has been unmounted since the file was published.

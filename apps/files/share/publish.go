@@ -20,10 +20,10 @@ import (
 // same paths is forgotten if it has been replaced, deleted or excluded, and suspended if it is
 // unreadable.
 func (s *Service) Publish(ctx context.Context, q control.PublishRequest) (control.PublishReply, error) {
-	return s.publishPaths(ctx, q, newMountTable(readMountTable()))
+	return s.publishPaths(ctx, q, readMountTable)
 }
 
-func (s *Service) publishPaths(ctx context.Context, q control.PublishRequest, mounts *mountTable) (control.PublishReply, error) {
+func (s *Service) publishPaths(ctx context.Context, q control.PublishRequest, readTable func() string) (control.PublishReply, error) {
 	known := listing(s.index.At(q.Paths...))
 	found, err := s.collect(ctx, osFS{}, q, hashCache{known})
 	items := found.items
@@ -33,9 +33,7 @@ func (s *Service) publishPaths(ctx context.Context, q control.PublishRequest, mo
 	if err != nil {
 		return control.PublishReply{}, err
 	}
-	if err := s.noteMounts(ctx, mounts, items); err != nil {
-		s.cfg.Log.Warn("could not record the mount points of published files", "error", err)
-	}
+	mounts := s.noteMounts(ctx, readTable, items)
 	reply, err := s.publishItems(ctx, items, known, found.dirs...)
 	if err != nil {
 		return reply, err

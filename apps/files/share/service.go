@@ -116,9 +116,7 @@ func (s *Service) restoreIndex(ctx context.Context) error {
 	if err := s.restoreShares(ctx); err != nil {
 		return err
 	}
-	if err := s.noteMountsOf(ctx, readMountTable()); err != nil {
-		s.cfg.Log.Warn("could not record the mount points of published files", "error", err)
-	}
+	s.noteMountsOf(ctx, readMountTable())
 	go s.warnUnservable(kept)
 	if len(lost) > 0 {
 		go s.withdrawLost(lost)

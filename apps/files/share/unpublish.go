@@ -33,7 +33,7 @@ func (s *Service) Unpublish(ctx context.Context, q control.UnpublishRequest) (co
 	}
 	var items []content.Item
 	for _, sh := range leaving {
-		items = append(items, listing(s.index.At(sh.manifest))...)
+		items = append(items, s.index.At(sh.manifest)...)
 		items = append(items, s.indexedIn(sh.Dir)...)
 	}
 	items = slices.DeleteFunc(items, func(i content.Item) bool { return named[i.GUID] })

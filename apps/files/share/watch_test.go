@@ -61,6 +61,8 @@ func TestPublishKeepsFilesOfUnmountedDisk(t *testing.T) {
 	f.want("a", "b")
 }
 
+func fixedTable(text string) func() string { return func() string { return text } }
+
 // forgetMounts turns the records of files into those of release 0.10.0.
 func (f *fileFixture) forgetMounts() {
 	items := f.s.Items()
@@ -86,7 +88,7 @@ func TestPublishKeepsFilesOfUnpluggedDisk(t *testing.T) {
 				table = ""
 				defer f.forgetMounts()
 			}
-			_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{f.dir}}, newMountTable(table))
+			_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{f.dir}}, fixedTable(table))
 			f.must(err)
 		}
 		point, err := filepath.EvalSymlinks(disk)
@@ -115,13 +117,13 @@ func TestPublishKeepsFilesBelowMarkedMountPoint(t *testing.T) {
 	f.must(err)
 	disk, away := filepath.Join(dir, "disk"), filepath.Join(t.TempDir(), "disk")
 	publish := func() {
-		_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{dir}}, newMountTable(root))
+		_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{dir}}, fixedTable(root))
 		f.must(err)
 	}
 	f.must(os.Mkdir(disk, 0o700))
 	f.write("disk/b", "b", longAgo)
 	publish()
-	f.must(f.s.noteMountsOf(t.Context(), root+"/dev/b "+strings.ReplaceAll(disk, " ", `\040`)+" vfat rw 0 0\n"))
+	f.s.noteMountsOf(t.Context(), root+"/dev/b "+strings.ReplaceAll(disk, " ", `\040`)+" vfat rw 0 0\n")
 	f.must(errors.Join(os.Rename(disk, away), os.Mkdir(disk, 0o700)))
 	f.write("disk/not-mounted", "marker", longAgo)
 	publish()
@@ -151,7 +153,7 @@ func TestPublishForgetsDeletedFilesBelowFormerMountPoint(t *testing.T) {
 		for _, name := range strings.Fields(step.remove) {
 			f.must(os.Remove(filepath.Join(f.dir, name)))
 		}
-		_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{f.dir}}, newMountTable(step.table))
+		_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{f.dir}}, fixedTable(step.table))
 		f.must(err)
 		f.restart()
 		var names []string
@@ -164,13 +166,49 @@ func TestPublishForgetsDeletedFilesBelowFormerMountPoint(t *testing.T) {
 	}
 }
 
+// The table lacks the disk although the file was read from it.
+func TestPublishKeepsFilesOfDiskThatChangesMeanwhile(t *testing.T) {
+	ostest.SkipOnWindows(t, "a table of mounts")
+	const root = "/dev/a / ext4 rw 0 0\n"
+	for _, isAutomounted := range []bool{false, true} {
+		f := newFileFixture(t)
+		dir, err := filepath.EvalSymlinks(f.dir)
+		f.must(err)
+		disk := filepath.Join(dir, "disk")
+		mounted := root + "/dev/b " + strings.ReplaceAll(disk, " ", `\040`) + " vfat rw 0 0\n"
+		publish := func(readTable func() string) {
+			_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{dir}}, readTable)
+			f.must(err)
+		}
+		f.must(os.Mkdir(disk, 0o700))
+		f.write("a", "a", longAgo)
+		f.write("disk/b", "b", longAgo)
+		publish(fixedTable(mounted))
+		next := root
+		publish(func() string {
+			table := next
+			if isAutomounted {
+				next = mounted
+			} else {
+				f.must(os.RemoveAll(disk))
+			}
+			return table
+		})
+		f.must(os.RemoveAll(disk))
+		publish(fixedTable(root))
+		if got := f.s.Items(); len(got) != 2 {
+			t.Errorf("automounted %v: %v, want both files", isAutomounted, got)
+		}
+	}
+}
+
 func TestPublishForgetsDeletedDirectoryWithoutMountTable(t *testing.T) {
 	f := newFileFixture(t)
 	f.must(os.Mkdir(filepath.Join(f.dir, "old"), 0o700))
 	f.write("a", "a", longAgo)
 	f.write("old/b", "b", longAgo)
 	for _, want := range []int{2, 1} {
-		_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{f.dir}}, newMountTable(""))
+		_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{f.dir}}, fixedTable(""))
 		f.must(errors.Join(err, os.RemoveAll(filepath.Join(f.dir, "old"))))
 		if got := f.s.Items(); len(got) != want {
 			t.Errorf("%v, want %d files", got, want)
