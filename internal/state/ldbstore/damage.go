@@ -24,15 +24,16 @@ import (
 // ErrDamaged means that some records of a database cannot be read.
 var ErrDamaged = errors.New("the datastore is damaged: restore it from a backup, or move it away and publish again")
 
-// A levelDB reports the error that ends a query. go-ds-leveldb takes it for the end of the results.
-type levelDB struct {
-	*leveldb.Datastore
-	closeMu sync.RWMutex // see iterate
+// A querier reports the error that ends a query. go-ds-leveldb takes it for the end of the results.
+type querier struct {
+	db      *goleveldb.DB
+	closeMu sync.RWMutex // held for each step of a query, during which db must not be closed
 }
 
-// Query implements datastore.Read.
-func (d *levelDB) Query(_ context.Context, q query.Query) (query.Results, error) {
-	return iterate(d.DB, &d.closeMu, q), nil
+// A levelDB is a database whose queries come from a querier.
+type levelDB struct {
+	*leveldb.Datastore
+	querier
 }
 
 // Close implements io.Closer.
@@ -42,17 +43,17 @@ func (d *levelDB) Close() error {
 	return d.Datastore.Close()
 }
 
-// iterate runs a query. Each step holds closeMu, because db must not be closed during one.
-func iterate(db *goleveldb.DB, closeMu *sync.RWMutex, q query.Query) query.Results {
+// Query implements datastore.Read.
+func (d *querier) Query(_ context.Context, q query.Query) (query.Results, error) {
 	prefix := bytes.TrimSuffix(datastore.NewKey(q.Prefix).Bytes(), []byte("/"))
-	closeMu.RLock()
-	defer closeMu.RUnlock()
+	d.closeMu.RLock()
+	defer d.closeMu.RUnlock()
 	// A cached block would hide later damage on the disk.
-	i := db.NewIterator(util.BytesPrefix(append(prefix, '/')), &opt.ReadOptions{DontFillCache: true})
+	i := d.db.NewIterator(util.BytesPrefix(append(prefix, '/')), &opt.ReadOptions{DontFillCache: true})
 	ended := false
 	next := func() (r query.Result, ok bool) {
-		closeMu.RLock()
-		defer closeMu.RUnlock()
+		d.closeMu.RLock()
+		defer d.closeMu.RUnlock()
 		if ended {
 			return r, false
 		}
@@ -76,11 +77,11 @@ func iterate(db *goleveldb.DB, closeMu *sync.RWMutex, q query.Query) query.Resul
 		rest.Orders = nil
 	}
 	return query.NaiveQueryApply(rest, query.ResultsFromIterator(q, query.Iterator{Next: next, Close: func() error {
-		closeMu.RLock()
-		defer closeMu.RUnlock()
+		d.closeMu.RLock()
+		defer d.closeMu.RUnlock()
 		i.Release()
 		return nil
-	}}))
+	}})), nil
 }
 
 // Verify reads all records of a database, and returns the error that prevents that.
@@ -99,7 +100,7 @@ func checkLogs(disk storage.Storage) error {
 	logs, _ := disk.List(storage.TypeJournal) // Opening the database reports the errors.
 	for _, log := range logs {
 		if f, err := disk.Open(log); err == nil && hasGap(f) {
-			return fmt.Errorf("checksum mismatch in %v: %w", log, ErrDamaged)
+			return fmt.Errorf("checksum mismatch in %v: %w, or empty that file to lose only the changes in it", log, ErrDamaged)
 		}
 	}
 	return nil

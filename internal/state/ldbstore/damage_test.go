@@ -77,6 +77,51 @@ func TestDamagedLogIsRefusedUnlessTorn(t *testing.T) {
 	}
 }
 
+// A crash cuts the log, or leaves zeros in place of any part of its last write.
+func TestCrashedLogIsNoDamage(t *testing.T) {
+	for name, crash := range map[string]func([]byte) []byte{
+		"cut":       func(log []byte) []byte { return log[:len(log)-5000] },
+		"zero tail": func(log []byte) []byte { return append(log[:len(log)-5000], make([]byte, 100_000)...) },
+		"hole": func(log []byte) []byte {
+			clear(log[len(log)-9000:][:4096])
+			return log
+		},
+	} {
+		dir := fillStore(t)
+		paths, _ := filepath.Glob(filepath.Join(dir, "*.log"))
+		log, err := os.ReadFile(paths[0])
+		must(t, err)
+		must(t, os.WriteFile(paths[0], crash(log), 0o600))
+		must(t, os.WriteFile(filepath.Join(dir, "000099.ldb"), log[:3000], 0o600)) // of an unfinished compaction
+		s := mustOpen(t, dir)
+		must(t, errors.Join(s.Err(), Verify(t.Context(), s)))
+		if n := len(contents(t, s)); n != 90 {
+			t.Errorf("%s: %d records are left", name, n)
+		}
+		must(t, s.Close())
+	}
+}
+
+func TestEmptyingDamagedLogKeepsOlderRecords(t *testing.T) {
+	dir := fillStore(t)
+	s := mustOpen(t, dir)
+	for _, key := range []string{"/a", "/b"} {
+		must(t, s.Put(t.Context(), datastore.NewKey(key), make([]byte, 40_000)))
+	}
+	must(t, s.Close())
+	flipBit(t, filepath.Join(dir, "*.log"), 2000)
+	if _, err := Open(dir, func(error) {}); err == nil || !strings.Contains(err.Error(), "empty that file") {
+		t.Fatalf("no advice: %v", err)
+	}
+	paths, _ := filepath.Glob(filepath.Join(dir, "*.log"))
+	must(t, os.Truncate(paths[0], 0))
+	s = mustOpen(t, dir)
+	defer s.Close()
+	if n := len(contents(t, s)); n != 100 {
+		t.Errorf("%d records are left", n)
+	}
+}
+
 func TestQueryMatchesNaiveStore(t *testing.T) {
 	s, naive := mustOpen(t, t.TempDir()), datastore.NewMapDatastore()
 	defer s.Close()

@@ -98,7 +98,7 @@ func openLevelDB(dir string) func() (datastore.Batching, error) {
 		if err != nil {
 			return nil, err // returning db would yield a non-nil interface holding a nil pointer
 		}
-		return &levelDB{Datastore: db}, nil
+		return &levelDB{db, querier{db: db.DB}}, nil
 	}
 }
 

@@ -6,10 +6,8 @@ import (
 	"io/fs"
 	"math"
 	"slices"
-	"sync"
 
 	"github.com/ipfs/go-datastore"
-	"github.com/ipfs/go-datastore/query"
 	"github.com/syndtr/goleveldb/leveldb"
 	ldberrors "github.com/syndtr/goleveldb/leveldb/errors"
 	"github.com/syndtr/goleveldb/leveldb/opt"
@@ -19,10 +17,9 @@ import (
 // A view reads a database without modifying its directory. LevelDB's own read-only mode does not
 // suffice: it fails on two write-ahead logs, which a failed attempt to open leaves behind.
 type view struct {
-	db      *leveldb.DB
+	querier
 	disk    storage.Storage
-	damaged bool         // the manifest does not describe the files, so the view has rebuilt it
-	closeMu sync.RWMutex // see iterate
+	damaged bool // the manifest does not describe the files, so the view has rebuilt it
 }
 
 // OpenView opens the database in dir for reading. No process may have it open for writing.
@@ -78,11 +75,6 @@ func (v *view) Has(_ context.Context, k datastore.Key) (bool, error) { return v.
 // GetSize implements datastore.Read.
 func (v *view) GetSize(ctx context.Context, k datastore.Key) (int, error) {
 	return datastore.GetBackedSize(ctx, v, k)
-}
-
-// Query implements datastore.Read.
-func (v *view) Query(_ context.Context, q query.Query) (query.Results, error) {
-	return iterate(v.db, &v.closeMu, q), nil
 }
 
 // copyOnWrite is a storage that has the files of disk, and creates new ones in the embedded one.
