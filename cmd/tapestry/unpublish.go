@@ -344,7 +344,7 @@ func (n *selection) walk(path string, shown func(string) string) error {
 		}
 		var item content.Item
 		if err == nil {
-			item, err = content.Hash(os.DirFS(filepath.Dir(name)), filepath.Base(name))
+			item, err = content.Hash(hostFS{}, name)
 		}
 		if err != nil {
 			n.failed = append(n.failed, control.Failure{Path: shown(name), Reason: err.Error()})
@@ -357,6 +357,12 @@ func (n *selection) walk(path string, shown func(string) string) error {
 		return nil
 	})
 }
+
+// hostFS opens files by their paths. Unlike os.DirFS, it accepts names that are not UTF-8.
+type hostFS struct{}
+
+func (hostFS) Open(name string) (fs.File, error)     { return os.Open(name) }
+func (hostFS) Stat(name string) (fs.FileInfo, error) { return os.Stat(name) }
 
 // addCopies selects the published files with the content g, which was found at or below path. Those
 // of shared folders stay, unless path leads to the very same files.
