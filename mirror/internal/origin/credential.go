@@ -132,12 +132,10 @@ var registryKey = regexp.MustCompile(`^(?:https?://)?(.*?)(?::443)?(?:/(.*?))?/?
 // rank returns how well a key fits a repository, or 0 if it is for another host. As with Podman,
 // the longest namespace is best. As with Docker, any path is better than nothing.
 func rank(key, host, repository string) int {
-	named, wanted := registryKey.FindStringSubmatch(strings.ToLower(key)), registryKey.FindStringSubmatch(host)
-	isHub := func(host string) bool {
-		return host == "docker.io" || host == "index.docker.io" || host == "registry-1.docker.io"
-	}
+	named, wanted := registryKey.FindStringSubmatch(strings.ToLower(key)), registryKey.FindStringSubmatch(strings.ToLower(host))
+	hub := map[string]bool{"docker.io": true, "index.docker.io": true, "registry-1.docker.io": true}
 	switch {
-	case named == nil || wanted == nil || (named[1] != wanted[1] && !(isHub(named[1]) && host == "docker.io")):
+	case named == nil || wanted == nil || (named[1] != wanted[1] && !(hub[named[1]] && hub[wanted[1]])):
 		return 0
 	case named[2] != "" && strings.HasPrefix(repository+"/", named[2]+"/"):
 		return 4 + len(named[2])

@@ -22,6 +22,7 @@ func TestCredentialKeys(t *testing.T) {
 		{"r.example", "empty/app", "host", ""}, {"r.example:5000", "a", "port", ""}, {"r.example:80", "a", "", ""},
 		{"tls.example", "a", "tls", ""}, {"plain.example:443", "a", "plain", ""}, {"teams.example", "b/app", "b", ""}, {"old.example", "a", "old", ""},
 		{"docker.io", "library/app", "hub", ""}, {"docker.io", "org/app", "org", ""}, {"other.example", "a", "", ""}, {"example", "a", "", ""},
+		{"registry-1.docker.io", "library/app", "hub", ""}, {"TLS.example:443", "a", "tls", ""},
 		{"stored.example", "a", "", "desktop"}, {"cloud.example", "a", "", "cloud"},
 	} {
 		if got, helper, err := file.get(c.host, c.repository); got.Username != c.user || helper != c.helper || err != nil {
