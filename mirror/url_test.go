@@ -274,7 +274,7 @@ func TestIndexLinksToMirror(t *testing.T) {
 		},
 		{
 			"/simple/a/", python, "pip/25", `<A HREF='/a'>href="/b"</A><a href=//listed.example/c><a href=../d><a href="//e/f"><a href='https://other.example/g'><!-- <a href="/h"> -->`,
-			`<a href="/https/files.example/a">href="/b"</A><a href="/https/listed.example/c"><a href=../d><a href="https://e/f"><a href='https://other.example/g'><!-- <a href="/h"> -->`,
+			`<A HREF="/https/files.example/a">href="/b"</A><a href="/https/listed.example/c"><a href=../d><a href="https://e/f"><a href='https://other.example/g'><!-- <a href="/h"> -->`,
 		},
 		{
 			"/links/", "text/html", "uv/0.9", `<a href=" HTTPS:&#x2F;&#x2F;Listed.example:443/a?b&amp;c" data-requires-python="&gt;=3"><a href="https://files.example:443/d">`,

@@ -33,7 +33,8 @@ type format struct {
 	media   *regexp.Regexp // of the response
 	// link has two groups: what precedes a link, and the link up to the first slash of its path.
 	link     *regexp.Regexp
-	absolute bool // its clients resolve no relative links
+	mark     string // what a line with a link contains, which is much faster to find
+	absolute bool   // its clients resolve no relative links
 }
 
 var re = regexp.MustCompile
@@ -49,10 +50,10 @@ var unescapeSlashes = strings.NewReplacer(`\/`, "/", `\u002f`, "/", `\u002F`, "/
 // npm itself is left out. It replaces the host of its registry, and its lock file would name the
 // mirror.
 var formats = []format{
-	{re(`^pypi\.org/simple/|\n.*application/vnd\.pypi\.simple.*\n|\ntext/html.*\n(uv|pip)/`), re(`(?i)^text/html|^application/vnd\.pypi\.simple`), re(`("url" *: *")((?:` + server + `)?` + slash + `)`), false},
-	{re(`\n.*application/vnd\.npm\.install.*\n|\n(pnpm/|yarn/|got ).*$`), re(`json`), re(`("tarball" *: *")(` + server + slash + `)`), true},
-	{re(`^.*/config\.json\n.*\ncargo[ /]`), re(``), re(`("dl" *: *")(` + server + slash + `?)`), true},
-	{re(`^.*/index\.yaml\n.*\nHelm/`), re(``), re(`(- +|["'\[]|, )((?:` + server + `)?` + slash + `)[^/\s"'][^\s"',]*\.tgz`), true},
+	{re(`^pypi\.org/simple/|\n.*application/vnd\.pypi\.simple.*\n|\ntext/html.*\n(uv|pip)/`), re(`(?i)^text/html|^application/vnd\.pypi\.simple`), re(`("url" *: *")((?:` + server + `)?` + slash + `)`), `"url"`, false},
+	{re(`\n.*application/vnd\.npm\.install.*\n|\n(pnpm/|yarn/|got ).*$`), re(`json`), re(`("tarball" *: *")(` + server + slash + `)`), `"tarball"`, true},
+	{re(`^.*/config\.json\n.*\ncargo[ /]`), re(``), re(`("dl" *: *")(` + server + slash + `?)`), `"dl"`, true},
+	{re(`^.*/index\.yaml\n.*\nHelm/`), re(``), re(`(- +|["'\[]|, )((?:` + server + `)?` + slash + `)[^/\s"'][^\s"',]*\.tgz`), ".tgz", true},
 }
 
 // formatFor returns the format of the index that r asks for, or nil.
@@ -218,17 +219,25 @@ func (w *indexWriter) replaceLinks(text []byte, more bool) (rewritten []byte, us
 	if more { // No link contains these characters.
 		end = max(bytes.LastIndexAny(text, "\n>}")+1, len(text)-maxLink)
 	}
-	for _, match := range w.format.link.FindAllSubmatchIndex(text, -1) {
-		if match[0] >= end {
-			break
+	next, mark := 0, []byte(w.format.mark)
+	for line := range bytes.Lines(text) {
+		start := next
+		next += len(line)
+		if !bytes.Contains(line, mark) {
+			continue
 		}
-		from, to := match[4], match[5]
-		link := w.links.atMirror(unescapeSlashes.Replace(string(text[from:to])))
-		if w.format.absolute && strings.HasPrefix(link, "/") {
-			link = w.base + link
+		for _, match := range w.format.link.FindAllSubmatchIndex(line, -1) {
+			if start+match[0] >= end {
+				break
+			}
+			from, to := start+match[4], start+match[5]
+			link := w.links.atMirror(unescapeSlashes.Replace(string(text[from:to])))
+			if w.format.absolute && strings.HasPrefix(link, "/") {
+				link = w.base + link
+			}
+			rewritten = append(append(rewritten, text[used:from]...), link...)
+			used = to
 		}
-		rewritten = append(append(rewritten, text[used:from]...), link...)
-		used = to
 	}
 	end = max(end, used)
 	return append(rewritten, text[used:end]...), end
@@ -252,8 +261,10 @@ func (w *indexWriter) replaceTags(text []byte, more bool) (rewritten []byte, use
 			break
 		}
 		used += len(raw)
-		if tag := tokens.Token(); w.replaceHref(tag) {
-			raw = []byte(tag.String())
+		if link := w.mirroredHref(tokens.Token()); link != "" {
+			if at := hrefValue.FindSubmatchIndex(raw); at != nil {
+				raw = slices.Concat(raw[:at[2]], []byte(`"`+html.EscapeString(link)+`"`), raw[at[3]:])
+			}
 		}
 		rewritten = append(rewritten, raw...)
 	}
@@ -263,17 +274,20 @@ func (w *indexWriter) replaceTags(text []byte, more bool) (rewritten []byte, use
 // rooted matches a link that is not relative to the page's directory, up to the start of its path.
 var rooted = re(`^(?:` + server + `/?|/)`)
 
-// replaceHref points the link of a tag at the mirror, and reports whether that has changed it.
-func (w *indexWriter) replaceHref(tag html.Token) bool {
+// hrefValue matches a tag up to the value of its link, whose position the tokenizer does not tell.
+var hrefValue = re(`^<(?:[^"']|"[^"]*"|'[^']*')*?(?:[\s/]|"[^"]*"|'[^']*')(?i:href)\s*=\s*("[^"]*"|'[^']*'|[^\s>]*)`)
+
+// mirroredHref returns what replaces the link of a tag, or "" if nothing does.
+func (w *indexWriter) mirroredHref(tag html.Token) string {
 	i := slices.IndexFunc(tag.Attr, func(a html.Attribute) bool { return a.Key == "href" })
 	if i < 0 {
-		return false
+		return ""
 	}
 	link := strings.TrimSpace(tag.Attr[i].Val)
 	start := rooted.FindString(link)
 	resolved, err := cmp.Or(w.document, w.links.base).Parse(start)
 	if start == "" || err != nil {
-		return false
+		return ""
 	}
 	mirrored := w.links.atMirror(resolved.String())
 	if tag.Data == "base" && w.document == nil {
@@ -282,6 +296,8 @@ func (w *indexWriter) replaceHref(tag html.Token) bool {
 			mirrored = w.base + mirrored
 		}
 	}
-	tag.Attr[i].Val = mirrored + link[len(start):]
-	return tag.Attr[i].Val != link
+	if mirrored == start {
+		return ""
+	}
+	return mirrored + link[len(start):]
 }

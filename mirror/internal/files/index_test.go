@@ -3,6 +3,7 @@ package files
 import (
 	"bytes"
 	"compress/gzip"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"net/http"
@@ -117,6 +118,20 @@ func TestIndexWithLongTag(t *testing.T) {
 		}
 		if got.Body.String() != want {
 			t.Errorf("a tag of %d bytes: got %.40q with %d bytes", size, got.Body, got.Body.Len())
+		}
+	}
+}
+
+func TestIndexKeepsRestOfTag(t *testing.T) {
+	t.Parallel()
+	for _, tag := range []string{
+		"<A\nHREF = %s data-yanked data-requires-python='>=3' >", `<a title='href="/t" &eacute;' data-href=/d x="y"href=%s />`,
+	} {
+		w, got := newTestWriter(&formats[0], nil)
+		fmt.Fprintf(w, tag, "/b")
+		w.finish()
+		if want := fmt.Sprintf(tag, `"/https/a.example/b"`); got.Body.String() != want {
+			t.Errorf("got %s, want %s", got.Body, want)
 		}
 	}
 }
