@@ -1,6 +1,7 @@
 package mirror_test
 
 import (
+	"context"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -65,7 +66,7 @@ func TestGeneratedIndexGivesPackageManagerNoCookie(t *testing.T) {
 			uri, agent, token string
 			kept              bool
 		}{
-			{"/no-cache", "pip/25", "", false}, {"/private", "pip/25", "", true},
+			{"/no-cache", "pip/25", "", false}, {"/private", "pip/25", "", true}, {"/no-cache?token=a", "pip/25", "", true},
 			{"/no-cache", "pip/25", "Bearer a", true}, {"/no-cache", "curl/8", "", true},
 		} {
 			got := m.fetch("GET", c.uri, http.Header{"User-Agent": {c.agent}, "Authorization": {c.token}})
@@ -100,6 +101,25 @@ func TestURLIsStoredAheadOfSlowClient(t *testing.T) {
 		checkBody(t, "slow", slow.ResponseRecorder, origin.current("/f"))
 		if took > time.Second || origin.sent != f.size {
 			t.Errorf("the fast client took %v, and the origin has sent %d bytes", took, origin.sent)
+		}
+	})
+}
+
+// net/http cancels the request of a client that has closed its direction, but that still reads.
+func TestCanceledRequestGetsNoEmptySuccess(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		m := habit(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }).cluster(t, 1)[0]
+		for _, patience := range []time.Duration{0, 3 * time.Second} {
+			func() {
+				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				defer cancel()
+				defer func() {
+					if p := recover(); p != http.ErrAbortHandler {
+						t.Errorf("after %v: want an abort, got %v", patience, p)
+					}
+				}()
+				m.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", webPrefix+"/f", nil))
+			}()
 		}
 	})
 }

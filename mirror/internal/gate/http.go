@@ -51,7 +51,7 @@ func (g *Gate) Fail(w http.ResponseWriter, r *http.Request, host string, err err
 		w.Header().Del(name)
 	}
 	if r.Context().Err() != nil {
-		return
+		panic(http.ErrAbortHandler) // or a client that has only closed its direction would get an empty success
 	}
 	e, ok := errors.AsType[*origin.Error](err)
 	if !ok {

@@ -153,5 +153,5 @@ func (u *request) run() error {
 			return u.failure
 		}
 	}
-	return nil
+	return u.Context().Err()
 }

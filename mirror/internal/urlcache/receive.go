@@ -75,11 +75,11 @@ func (u *request) receive(resp *http.Response, e representation) error {
 var returnsCookies = regexp.MustCompile(`^(pip|Poetry|pdm|conda|Apache-Maven|Gradle)/`)
 
 // isPublicIndex reports whether a package manager gets a success that only its cookie, such as that
-// of a load balancer, keeps from being stored.
+// of a load balancer, keeps from being stored. A query may have a token that has signed it in.
 func (u *request) isPublicIndex(resp *http.Response) bool {
 	header := resp.Header.Clone()
 	header.Del("Set-Cookie")
-	return resp.StatusCode == http.StatusOK && returnsCookies.MatchString(u.UserAgent()) && httpcache.Storable(header)
+	return resp.StatusCode == http.StatusOK && u.Target.RawQuery == "" && returnsCookies.MatchString(u.UserAgent()) && httpcache.Storable(header)
 }
 
 // shareBody serves the body of resp as a version, which another host may already be downloading.

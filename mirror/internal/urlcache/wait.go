@@ -83,7 +83,7 @@ func (u *request) check(answer func(reply) error) error {
 		case <-u.Context().Done():
 			u.noteSilence(p.sent)
 			u.abandon(p)
-			return nil
+			return u.Context().Err()
 		case <-overdue:
 		}
 		u.noteSilence(p.sent)
