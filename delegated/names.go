@@ -154,6 +154,9 @@ var joinedHash = regexp.MustCompile(`#.*` + hashLike + `|\S[ \t,;|"].*` + hashLi
 // hashLike matches the end of a hash in hex, of a CID, or of a SHA-256 in base64.
 const hashLike = `([[:xdigit:]]{40}|[[:alnum:]]{46}|sha256-[\w+/=-]{43,44})`
 
+// twoColumns matches the first two columns of a line. After two spaces, the second is empty.
+var twoColumns = regexp.MustCompile(`^[^ \t]*[ \t]?[^ \t]*`)
+
 // parseLine returns the object of a line, or the zero value if it has none. A path takes the whole
 // line.
 func (n naming) parseLine(line string) (object, error) {
@@ -169,5 +172,8 @@ func (n naming) parseLine(line string) (object, error) {
 		return n.parse(trimmed)
 	}
 	g, name, err := input.ListedObject(line, n.hashes)
+	if err != nil { // A file's name, or a later column, may be a hash too.
+		g, name, err = input.ListedObject(twoColumns.FindString(trimmed), n.hashes)
+	}
 	return object{name, g}, withPathHint(err)
 }

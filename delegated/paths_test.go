@@ -79,6 +79,7 @@ func TestListFormsOfTools(t *testing.T) {
 		}
 		for _, list := range []string{
 			"SHA256 (a) = H0\nSHA256 (b) = H1\n", "# sums\nH0  a\nH1  caf\xe9\n", "H0\n# a comment\nH1\n", "hash,size\nH0,1\nH1,2\n",
+			"H0 1 H1\nH1 2 H0\n", all[0][:40] + "  H1\n" + all[1][:40] + "  H0\n",
 			"H0,1\nH1,2\n", "\"H0\",\"a\"\n\"H1\",\"b\"\n", "# paths\n./a\n./b\n", "./a\n./b\nc\n\nd\n", "./a\rc\n./b\n", "./a\n./c ./d\n./b\n",
 		} {
 			if got := put(http.StatusOK, list); !strings.Contains(got, `"objects":2`) {
