@@ -94,7 +94,6 @@ func (l *limitListener) Close() error {
 type limitedConn struct {
 	net.Conn
 	listener *limitListener
-	hijacked bool        // only the goroutine of the handler uses it
 	answered atomic.Bool // a handler has completed an HTTP/1.0 response, so Close must not reset
 }
 
@@ -121,10 +120,15 @@ func (c *limitedConn) SetLinger(seconds int) error {
 	return errors.ErrUnsupported
 }
 
-func (c *limitedConn) Close() error {
-	if c.answered.Load() {
+// endResponse keeps a later Close from discarding what the kernel has of a complete response.
+func (c *limitedConn) endResponse() {
+	if c.answered.Swap(false) {
 		_ = c.SetLinger(-1) // It fails only if the connection has ended.
 	}
+}
+
+func (c *limitedConn) Close() error {
+	c.endResponse()
 	err := c.Conn.Close()
 	c.listener.mu.Lock()
 	defer c.listener.mu.Unlock()
@@ -153,9 +157,9 @@ func trackConn(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, limited)
 }
 
-// trackRequests marks a connection as in use while h handles one of its requests, or uses it as a
-// tunnel. In HTTP/1.0, the end of the connection may be that of the body. Until h has returned, the
-// connection therefore ends with a reset, also if the process is killed.
+// trackRequests marks a connection as in use while h handles one of its requests. In HTTP/1.0,
+// the end of the connection may be that of the body. Until h has returned, the connection therefore
+// ends with a reset, also if the process is killed.
 func trackRequests(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c, ok := r.Context().Value(connKey{}).(*limitedConn)
@@ -164,19 +168,20 @@ func trackRequests(h http.Handler) http.Handler {
 			return
 		}
 		c.setIdleSince(time.Time{})
-		c.answered.Store(false)
 		unframed := !r.ProtoAtLeast(1, 1) && r.Method != http.MethodConnect && c.SetLinger(0) == nil
 		h.ServeHTTP(w, r)
 		c.answered.Store(unframed)
-		if !c.hijacked {
+		// Without a write timeout, a tunnel or the end of a slow download may take any time.
+		if r.ContentLength != 0 || r.Context().Value(http.ServerContextKey).(*http.Server).WriteTimeout > 0 {
 			c.setIdleSince(time.Now())
 		}
 	})
 }
 
-// trackHijacking is the ConnState of a server.
-func trackHijacking(c net.Conn, state http.ConnState) {
-	if limited, ok := c.(*limitedConn); ok && state == http.StateHijacked {
-		limited.hijacked = true
+// trackState is the ConnState of a server.
+func trackState(c net.Conn, state http.ConnState) {
+	if limited, ok := c.(*limitedConn); ok && state == http.StateIdle {
+		limited.endResponse()
+		limited.setIdleSince(time.Now())
 	}
 }

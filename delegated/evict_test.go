@@ -71,6 +71,7 @@ func TestEvictionSparesTunnels(t *testing.T) {
 				go io.Copy(conn, conn)
 			}
 		}))
+		server.WriteTimeout = 0 // as for the mirror
 		go server.Serve(newLimitListener(queue, 2))
 		defer server.Close()
 		send := func(request string) net.Conn {
@@ -90,6 +91,51 @@ func TestEvictionSparesTunnels(t *testing.T) {
 		}
 		if _, err := io.WriteString(tunnel, "data"); err != nil {
 			t.Errorf("the tunnel has ended: %v", err)
+		}
+	})
+}
+
+// The kernel may have the end of a response long after the server has finished it.
+func TestEvictionDoesNotResetFinishedResponse(t *testing.T) {
+	t.Parallel()
+	l, err := Limits{Connections: 1, PerClient: -1}.Listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := NewServer(http.NotFoundHandler())
+	go server.Serve(l)
+	defer server.Close()
+	var all []net.Conn
+	for range 2 {
+		conn, err := net.Dial("tcp", l.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		io.WriteString(conn, "GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
+		all = append(all, conn)
+	}
+	if _, err := io.ReadAll(all[0]); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestEvictionSparesSlowDownload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		queue := make(queueListener)
+		server := NewServer(http.NotFoundHandler())
+		server.WriteTimeout = 0
+		go server.Serve(newLimitListener(queue, 1))
+		defer server.Close()
+		slow, accepted := net.Pipe()
+		queue <- accepted
+		io.WriteString(slow, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+		next, accepted := net.Pipe()
+		defer next.Close()
+		queue <- accepted
+		time.Sleep(2 * minIdle) // bubble: that of the test
+		if got, _ := io.ReadAll(slow); len(got) == 0 {
+			t.Error("the response is lost")
 		}
 	})
 }

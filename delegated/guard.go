@@ -27,11 +27,8 @@ const (
 // on the size and read time of request bodies. Requests with a valid token have no limit on their
 // rate, and slots of their own, which anonymous clients cannot occupy. A request without a slot
 // gets status 503, unless busy has its route. Refusals are metered under their route's pattern.
-func guard(h, busy *http.ServeMux, cfg Config, metered meter, hasToken func(*http.Request) bool) (http.Handler, error) {
-	clients, err := lru.New[netip.Prefix, *clientRates](maxClients)
-	if err != nil {
-		return nil, err
-	}
+func guard(h, busy *http.ServeMux, cfg Config, metered meter, hasToken func(*http.Request) bool) http.Handler {
+	clients := lru.MustNew[netip.Prefix, *clientRates](maxClients)
 	anonymous, authenticated := newSlots(cfg.Requests, routingTimeout), newSlots(cfg.Requests, publishTimeout)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		client := ratesOf(clients, clientOf(r), cfg.Rate)
@@ -75,7 +72,7 @@ func guard(h, busy *http.ServeMux, cfg Config, metered meter, hasToken func(*htt
 		}
 		h.ServeHTTP(w, limited)
 		r.Pattern = limited.Pattern // tracing middleware names spans after the pattern
-	}), nil
+	})
 }
 
 // slots holds the semaphores for one class of clients. Slow uploads can take only half the slots.

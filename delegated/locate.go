@@ -137,7 +137,7 @@ func locateOptions(query url.Values) (opts []tapestry.LocateOption, err error) {
 }
 
 // peerTexts holds the IDs of recent servers in base 58, which is slow to compute.
-var peerTexts, _ = lru.New[peer.ID, string](256) // fails only for a size below 1
+var peerTexts = lru.MustNew[peer.ID, string](256)
 
 func textOf(p peer.ID) string {
 	text, ok := peerTexts.Peek(p)

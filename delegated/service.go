@@ -120,10 +120,7 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	mux.HandleFunc("POST /tapestry/v1/objects", o.write(o.publish))
 	mux.HandleFunc("POST /tapestry/v1/objects/withdraw", o.write(o.withdraw))
 	mux.HandleFunc("GET /tapestry/v1/node", describeNode(n))
-	guarded, err := guard(mux, o.whenBusy(), cfg, metered, o.hasToken)
-	if err != nil {
-		return nil, fmt.Errorf("delegated: %w", err)
-	}
+	guarded := guard(mux, o.whenBusy(), cfg, metered, o.hasToken)
 	// Health checks bypass the limits, so that they succeed while the service is overloaded.
 	outer := http.NewServeMux()
 	ready := &readiness{node: n}
@@ -144,7 +141,7 @@ func newCompressor() (func(http.Handler) http.HandlerFunc, error) {
 // that are waiting for their clients in favor of new ones.
 func NewServer(h http.Handler) *http.Server {
 	return &http.Server{
-		Handler: trackRequests(h), ConnContext: trackConn, ConnState: trackHijacking, ReadHeaderTimeout: headerTimeout,
+		Handler: trackRequests(h), ConnContext: trackConn, ConnState: trackState, ReadHeaderTimeout: headerTimeout,
 		ReadTimeout: httpbody.ReadTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
 	}
 }
