@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/base/httpcheck"
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/socket"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/connect"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/files"
@@ -79,7 +81,7 @@ func New(cfg Config) (*Mirror, error) {
 	if err := m.meter.register(cfg.Metrics, m.cache, m.tunnels); err != nil {
 		return nil, errors.Join(fmt.Errorf("mirror: %w", err), m.Close())
 	}
-	m.pins = newPins(m.gate, cfg.Folder)
+	m.pins = &pins{gate: m.gate, cache: m.gate.Cache, path: filepath.Join(cfg.Folder, pinsFile)}
 	if cfg.Offline { // the cache may have the only copies
 		m.cache.Retain()
 	} else {
@@ -161,10 +163,7 @@ func resetOnPanic(w http.ResponseWriter) {
 		if secure, ok := conn.(*tls.Conn); ok {
 			conn = secure.NetConn()
 		}
-		if tcp, ok := conn.(interface{ SetLinger(int) error }); ok {
-			_ = tcp.SetLinger(0) // It fails only if the connection has ended.
-		}
-		conn.Close()
+		socket.Reset(conn)
 	}
 	panic(p)
 }

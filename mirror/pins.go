@@ -6,18 +6,16 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
+	"github.com/tapestry-dolr/tapestry/internal/base/input"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/gate"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/preheat"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
-
-	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // pinsFile lists the pinned images and models, in the cache directory.
@@ -41,10 +39,6 @@ type pin struct {
 	Digests   []string `json:"digests"`
 	// Responses names the stored responses that lead to the digests, such as that for a tag.
 	Responses []string `json:"responses,omitempty"`
-}
-
-func newPins(g *gate.Gate, dir string) *pins {
-	return &pins{gate: g, cache: g.Cache, path: filepath.Join(dir, pinsFile)}
 }
 
 func (p *pins) load() (all []pin, err error) {

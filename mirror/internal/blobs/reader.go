@@ -120,7 +120,7 @@ func (r *Reader) States() *States {
 	return r.from.states
 }
 
-// File returns the file of a whole blob.
+// File returns the file of a blob that is not transient. It has only the bytes that have arrived.
 func (r *Reader) File() *os.File { return r.file }
 
 // Read implements io.Reader.

@@ -54,12 +54,7 @@ type sizes = lru.Cache[Digest, int64]
 func Open(folder string, limit int64, drop func([]Digest)) (*Store, error) {
 	s := &Store{folder: folder, limit: limit, drop: drop, downloads: map[Digest]*Download{}, stamps: map[Digest]touched{}}
 	s.pins, s.spare = map[Digest]struct{}{}, map[Digest]struct{}{}
-	for _, list := range []*sizes{&s.whole, &s.parts} {
-		var err error
-		if *list, err = lru.New[Digest, int64](math.MaxInt); err != nil {
-			return nil, err
-		}
-	}
+	s.whole, s.parts = lru.MustNew[Digest, int64](math.MaxInt), lru.MustNew[Digest, int64](math.MaxInt)
 	if err := errors.Join(s.makeDirs(), s.removeOldParts()); err != nil && !atomicfile.DiskUnwritable(err) {
 		return nil, err
 	}

@@ -193,12 +193,12 @@ func (c *Cache) connectParts(cfg Config) {
 	}
 	c.shards = &shardQuotas{
 		local: c.local, group: c.group, prefetch: c.downloader.prefetch, withdraw: c.announcer.withdraw,
-		sets: newCache[string, *shardSet](maxShardSets),
+		sets: lru.MustNew[string, *shardSet](maxShardSets),
 	}
 	c.ranges = &rangeServer{
 		local: c.local, downloader: c.downloader, shards: c.shards,
 		segmenter: c.segmenter, chains: chains, origins: c.origins, proxy: c.proxy,
-		usage: rangeTracker{files: newCache[Digest, rangeUsage](maxRangedFiles)},
+		usage: rangeTracker{files: lru.MustNew[Digest, rangeUsage](maxRangedFiles)},
 	}
 }
 
@@ -230,11 +230,3 @@ func (c *Cache) PauseHashing() (resume func()) { return c.verifier.pause() }
 
 // Verifications returns the number of blobs with a running or finished verification.
 func (c *Cache) Verifications() int { return c.verifier.latest.Len() }
-
-func newCache[K comparable, V any](size int) lru.Cache[K, V] {
-	c, err := lru.New[K, V](size)
-	if err != nil {
-		panic(err) // size is positive
-	}
-	return c
-}

@@ -24,7 +24,7 @@ type originClient struct {
 func newOriginClient(limits *transfer.Limits, received Counter) *originClient {
 	return &originClient{
 		limits: limits, received: orNoCounter(received),
-		times: newCache[string, time.Duration](maxOrigins),
+		times: lru.MustNew[string, time.Duration](maxOrigins),
 	}
 }
 

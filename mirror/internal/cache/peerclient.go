@@ -53,7 +53,7 @@ func newPeerClient(cfg Config, group *job.Group) *peerClient {
 	return &peerClient{
 		node: cfg.Node, host: cfg.Host, app: cfg.App, zone: cfg.Zone, limits: cfg.Limits, group: group,
 		fromZone: orNoCounter(cfg.Meter.Zone), fromElsewhere: orNoCounter(cfg.Meter.Elsewhere),
-		locations: newCache[peer.ID, location](maxLocations), stalled: lru.NewTTLMap[peer.ID, peerCall](maxLocations, stallPenalty),
+		locations: lru.MustNew[peer.ID, location](maxLocations), stalled: lru.NewTTLMap[peer.ID, peerCall](maxLocations, stallPenalty),
 		recovered: lru.NewTTLMap[peer.ID, struct{}](maxLocations, stallPenalty),
 	}
 }

@@ -51,7 +51,7 @@ type verifier struct {
 func newVerifier(local *inventory, group *job.Group, withdraw func([]Digest)) *verifier {
 	return &verifier{
 		local: local, group: group, withdraw: withdraw,
-		latest: newCache[Digest, *verification](maxVerifications),
+		latest: lru.MustNew[Digest, *verification](maxVerifications),
 		slots:  make(chan struct{}, maxHashing),
 	}
 }

@@ -8,9 +8,8 @@ import (
 	"sync"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
-	"github.com/tapestry-dolr/tapestry/internal/base/lru"
-
 	"github.com/tapestry-dolr/tapestry/internal/base/input"
+	"github.com/tapestry-dolr/tapestry/internal/base/lru"
 )
 
 // loopbackNames is the names that were last dialed on the loopback interface. They are persisted,

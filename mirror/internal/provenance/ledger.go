@@ -16,9 +16,8 @@ import (
 	logging "github.com/ipfs/go-log/v2"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
-	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
-
 	"github.com/tapestry-dolr/tapestry/internal/base/input"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 )
 
 var logger = logging.Logger("tapestry/mirror")
