@@ -46,12 +46,12 @@ func (a *Acceptor) Answer(ctx context.Context, q *wire.RegisterRequest) (*wire.R
 	if err != nil {
 		return nil, err
 	}
-	if r == nil {
-		r = new(wire.RegisterRecord)
-		if full, err := a.disk.Full(ctx); q.Ballot != nil && (full || err != nil) {
+	if r == nil && q.Ballot != nil {
+		if full, err := a.disk.Full(ctx); full || err != nil {
 			return nil, errors.Join(err, errFull)
 		}
 	}
+	r = cmp.Or(r, new(wire.RegisterRecord))
 	switch {
 	case q.Ballot == nil:
 		return &wire.RegisterReply{Record: r}, nil

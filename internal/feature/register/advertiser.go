@@ -73,7 +73,7 @@ func (a *advertiser) await(ctx context.Context, name string) {
 	}
 }
 
-func (a *advertiser) endAttempt(name string) {
+func (a *advertiser) endAttempt(name string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if attempted := a.attempted[name]; attempted != nil {
@@ -81,7 +81,11 @@ func (a *advertiser) endAttempt(name string) {
 		delete(a.attempted, name)
 	}
 	delete(a.running, name)
-	if _, again := a.due[name]; again {
+	if _, changed := a.due[name]; changed {
+		a.wake.Notify()
+	} else if err != nil {
+		logger.Debugw("cannot advertise a register, will retry", "register", name, "error", err)
+		a.due[name] = time.Now().Add(advertiseRetryInterval)
 		a.wake.Notify()
 	}
 }
@@ -93,11 +97,7 @@ func (a *advertiser) run(ctx context.Context) {
 	for {
 		for name, isMember := range a.takeDue() {
 			calls.Go(func() error {
-				defer a.endAttempt(name)
-				if err := a.service.advertise(ctx, name, isMember); err != nil {
-					logger.Debugw("cannot advertise a register, will retry", "register", name, "error", err)
-					a.retry(name)
-				}
+				a.endAttempt(name, a.service.advertise(ctx, name, isMember))
 				return nil
 			})
 		}
@@ -122,14 +122,6 @@ func (a *advertiser) takeDue() map[string]bool {
 		}
 	}
 	return due
-}
-
-func (a *advertiser) retry(name string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if _, changed := a.due[name]; !changed {
-		a.due[name] = time.Now().Add(advertiseRetryInterval)
-	}
 }
 
 // nextCheck returns a channel that fires when work may be due, or nil if there is none.

@@ -58,12 +58,8 @@ const maxRegisters = 4096
 
 // Full implements Disk.
 func (d datastoreDisk) Full(ctx context.Context) (bool, error) {
-	found, err := d.store.Query(ctx, query.Query{Prefix: d.prefix.String(), KeysOnly: true, Limit: maxRegisters})
-	if err != nil {
-		return false, fmt.Errorf("reading %s: %w", d.prefix, err)
-	}
-	all, err := found.Rest()
-	return len(all) == maxRegisters, err
+	all, err := d.names(ctx)
+	return len(all) >= maxRegisters, err
 }
 
 // Save implements Disk.

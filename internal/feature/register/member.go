@@ -44,12 +44,14 @@ func openMember(ctx context.Context, s *Service) (*Member, error) {
 	}
 	for _, name := range names {
 		m.stored.Store(name, false)
+		m.votes.add(name)
 		// An unreadable record fails the requests for its own register only.
 		if r, err := m.disk.Load(ctx, name); err == nil && r.GetState() != nil {
 			m.accepted(name, r.State)
 		}
 	}
-	return m, m.votes.restore(names)
+	m.votes.merge(s.logs.logOf(s.node.Host.ID()).registers)
+	return m, nil
 }
 
 // start starts the background work.

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/record"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
@@ -204,17 +203,4 @@ func (v *votes) sign() (signed []byte, size int, err error) {
 	}
 	signed, err = envelope.Marshal()
 	return signed, len(l.registers), err
-}
-
-// restore fills the log from the registers in the datastore and from this node's own LogStore.
-func (v *votes) restore(names []string) error {
-	self, err := peer.IDFromPrivateKey(v.service.key)
-	if err != nil {
-		return err
-	}
-	for _, name := range names {
-		v.add(name)
-	}
-	v.merge(v.service.logs.logOf(self).registers)
-	return nil
 }
