@@ -142,7 +142,8 @@ func (d *Delegation) Publish(ctx context.Context, has []GUID) error {
 
 // Sync is like [Delegation.Publish] for a list that is streamed, and returns the number of distinct
 // objects in it. It reads the whole list before it waits for the network, and keeps about 27 bytes
-// per object. If has yields an error, Sync returns that error, and publishes and withdraws nothing.
+// per object. If has yields an error, Sync returns that error, and withdraws nothing. It also
+// publishes nothing, unless the error is [ErrIncomplete].
 func (d *Delegation) Sync(ctx context.Context, has iter.Seq2[GUID, error]) (objects int, err error) {
 	if err := overlayOf(d.node).CheckNotDraining(GUID{}); err != nil {
 		return 0, publicError(err)

@@ -24,9 +24,8 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 	"github.com/multiformats/go-multibase"
 
-	"github.com/tapestry-dolr/tapestry/internal/base/unixsocket"
-
 	"github.com/tapestry-dolr/tapestry/internal/base/input"
+	"github.com/tapestry-dolr/tapestry/internal/base/unixsocket"
 )
 
 // API is a client of Kubo's RPC API. It uses the commands id, key/sign, pin/ls and refs/local.
@@ -49,15 +48,12 @@ func Check(at string) error {
 	return err
 }
 
-// isHTTP reports whether u is an HTTP or HTTPS URL with a host.
-func isHTTP(u *url.URL) bool { return u.Host != "" && (u.Scheme == "http" || u.Scheme == "https") }
-
 // endpoint resolves at to a URL. It is called for each request, because the address can change when
 // Kubo restarts.
 func endpoint(at string) (*url.URL, error) {
 	if strings.Contains(at, "://") {
 		u, err := url.Parse(at)
-		if err != nil || !isHTTP(u) {
+		if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
 			return nil, fmt.Errorf("%q: want a URL such as http://127.0.0.1:5001", at)
 		}
 		return u, nil

@@ -237,7 +237,7 @@ func (f *Follower) publishLoop(ctx context.Context, at *tapestry.Delegation, kub
 		f.mu.Unlock()
 		switch {
 		case l.err != nil:
-			f.Log.Warn("cannot list the IPFS node's content: keeping what is published", "condition", "ipfs_unpublished", "error", err)
+			f.Log.Warn("cannot list the IPFS node's content: keeping what is published", "condition", "ipfs_unpublished", "error", l.err)
 			wait = max(wait, listRetry.Next())
 		case err != nil:
 			listRetry.Reset()

@@ -3,6 +3,7 @@ package kubo
 import (
 	"fmt"
 	"runtime"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -90,6 +91,21 @@ func TestListingAtExitIsIgnored(t *testing.T) {
 		if after := b.nodes[2].Status().Published; after != before {
 			t.Errorf("%d objects are published, want %d", after, before)
 		}
+	})
+}
+
+func TestLostBlockHidesNoNewPin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := follow(t, "pinned", func(f *fake) { f.roots = []string{"old"} })
+		b.expect(time.Minute, "old", b.kubo.addrs)
+		b.kubo.set(func(f *fake) { f.lostBlock, f.roots = true, []string{"new"} })
+		b.expect(time.Minute, "new", b.kubo.addrs)
+		b.expect(0, "old", b.kubo.addrs)
+		if all := b.follower.Conditions(); len(all) != 1 || !strings.Contains(all[0].Text, "not found locally") {
+			t.Errorf("the conditions are %v", all)
+		}
+		b.kubo.set(func(f *fake) { f.lostBlock = false })
+		b.expect(2*time.Minute, "old", nil)
 	})
 }
 

@@ -45,6 +45,7 @@ type fake struct {
 	blocks    []string
 	down      bool
 	broken    bool          // listings fail midway
+	lostBlock bool          // the listing of indirect pins fails
 	exiting   bool          // the next refs/local ends midway without an error, and Kubo goes down
 	pauseFor  time.Duration // the next refs/local freezes Kubo for this long
 	frozen    time.Time     // requests hang until this time
@@ -108,6 +109,9 @@ func (f *fake) RoundTrip(r *http.Request) (*http.Response, error) {
 		if r.URL.Query().Get("offline") != "true" { // Kubo would wait for a block that it has lost.
 			<-r.Context().Done()
 			return nil, r.Context().Err()
+		}
+		if f.lostBlock && r.URL.Query().Get("type") == "indirect" {
+			return response(http.StatusInternalServerError, "block was not found locally"), nil
 		}
 		if r.URL.Query().Get("type") != "recursive" {
 			return f.list(pinLine, nil), nil

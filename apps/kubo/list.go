@@ -55,14 +55,18 @@ func (l *listing) objects(ctx context.Context) iter.Seq2[tapestry.GUID, error] {
 		began := time.Now()
 		l.err = l.run(ctx, func(g tapestry.GUID) bool { return yield(g, nil) })
 		l.took = time.Since(began)
-		if l.err != nil && !errors.Is(l.err, errStopped) {
+		if errors.Is(l.err, errOtherPeer) {
 			yield(tapestry.GUID{}, l.err)
+		} else if l.err != nil && !errors.Is(l.err, errStopped) { // One lost block must not hide new pins.
+			yield(tapestry.GUID{}, tapestry.ErrIncomplete)
 		}
 	}
 }
 
 // errStopped means that the consumer of a listing ended it early.
 var errStopped = errors.New("listing stopped")
+
+var errOtherPeer = errors.New("the peer ID changed")
 
 func (l *listing) run(ctx context.Context, yield func(tapestry.GUID) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
@@ -75,7 +79,7 @@ func (l *listing) run(ctx context.Context, yield func(tapestry.GUID) bool) error
 	// refs/local ends without an error if Kubo's datastore closes, so check that Kubo is still up.
 	id, err := l.api.identity(ctx)
 	if err == nil && id.ID != l.peer {
-		err = fmt.Errorf("the peer ID changed to %s", id.ID)
+		err = fmt.Errorf("%w to %s", errOtherPeer, id.ID)
 	}
 	return err
 }

@@ -62,7 +62,8 @@ func (d *Delegation) signedRecord() *wire.GuestWord {
 
 // Sync makes list the guest's complete list of objects, and returns their number. It reads all of
 // list, withdraws the objects that are no longer listed, and then publishes the new ones in the
-// order of list. If list yields an error, Sync publishes and withdraws nothing.
+// order of list. If list yields an error, Sync withdraws nothing. It also publishes nothing, unless
+// that is overlay.ErrIncomplete.
 func (d *Delegation) Sync(ctx context.Context, list iter.Seq2[idspace.ID, error]) (objects int, err error) {
 	if err := d.syncMu.LockContext(ctx); err != nil {
 		return 0, &overlay.OpError{Op: "publish", Err: err}
@@ -74,11 +75,13 @@ func (d *Delegation) Sync(ctx context.Context, list iter.Seq2[idspace.ID, error]
 	defer context.AfterFunc(s.group.Context(), cancel)() // Abort if the node leaves or drains.
 
 	// Update the set before publishing: a node that finds a pointer queries it right away.
-	if err := d.objects.replace(list); err != nil {
+	err = d.objects.replace(list)
+	objects = int(d.objects.listed)
+	if err == nil {
+		err = d.objects.sweep(func(dropped []idspace.ID) error { return s.withdraw(ctx, dropped, nil) })
+	} else if objects == 0 || !errors.Is(err, overlay.ErrIncomplete) {
 		return 0, err
 	}
-	objects = int(d.objects.listed)
-	err = d.objects.sweep(func(dropped []idspace.ID) error { return s.withdraw(ctx, dropped, nil) })
 	if objects == 0 {
 		return 0, errors.Join(err, s.publisher.UnpublishVolatile(ctx, "unpublish", s.peerKey(DelegateApp, d.peer)))
 	}
