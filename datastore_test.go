@@ -273,3 +273,19 @@ func TestSearchThatTimesOutEndsWithItsContext(t *testing.T) {
 		}
 	})
 }
+
+// To a node, those of other processes look like nodes that have stopped a moment ago.
+func TestNewKeySparesRecentKeys(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		disk := nodetest.NewDisk()
+		put := func(r *tapestry.Routing) { noError(t, r.PutValue(t.Context(), "/v/key", []byte("value"))) }
+		first := runOnce(t, net, disk, put)
+		for later := 1; later <= 9; later++ {
+			pass(time.Second)
+			runOnce(t, net, disk, put)
+			if kept := len(contents(t, disk, first.String()+"/values/")) > 0; kept != (later <= 8) {
+				t.Errorf("after %d later keys, the first has its values: %v", later, kept)
+			}
+		}
+	})
+}

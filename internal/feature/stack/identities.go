@@ -26,6 +26,9 @@ import (
 // seenInterval is how often an identity in its first run records that it is still running.
 const seenInterval = time.Hour
 
+// maxSpared is how many of the identities that may be running in other processes keep their values.
+const maxSpared = 8
+
 // An identity is the record below /tapestry/NETWORK/identities for one node ID.
 type identity struct {
 	ID      idspace.ID `json:"id"`
@@ -108,7 +111,8 @@ func (s *Stack) succeed(ctx context.Context) (errs error) {
 	latest := slices.IndexFunc(stopped, func(other identity) bool { return !other.Lasting })
 	for i, other := range stopped {
 		err := s.adoptValues(ctx, s.networkKey(other.ID.String()))
-		if err == nil && !other.Lasting && i != latest {
+		mayRun := i < maxSpared && time.Since(other.Seen) < 2*seenInterval
+		if err == nil && !other.Lasting && i != latest && !mayRun {
 			err = s.cleanUp(ctx, other)
 		}
 		errs = errors.Join(errs, err)
