@@ -38,7 +38,13 @@ var heeded = map[string]string{
 // pattern is that of the request's route, or empty.
 func checkRoute(mux *http.ServeMux, pattern string, r *http.Request) error {
 	if pattern == "" {
-		return checkPath(mux, r)
+		other := r.WithContext(r.Context())
+		for _, other.Method = range standardMethods {
+			if _, pattern := mux.Handler(other); pattern != "" {
+				return nil // The status is 405.
+			}
+		}
+		return fmt.Errorf("%w: %.200s is not a route of this API; routes begin with /routing/v1/ or /tapestry/v1/", errRequest, r.URL.Path)
 	}
 	if pattern == pathsPattern || r.URL.RawQuery == "" { // The query of a path is for its origin.
 		return nil
@@ -56,17 +62,6 @@ func checkRoute(mux *http.ServeMux, pattern string, r *http.Request) error {
 		}
 	}
 	return nil
-}
-
-// checkPath returns an error unless another method has a route for the path of r.
-func checkPath(mux *http.ServeMux, r *http.Request) error {
-	other := r.WithContext(r.Context())
-	for _, other.Method = range standardMethods {
-		if _, pattern := mux.Handler(other); pattern != "" {
-			return nil
-		}
-	}
-	return fmt.Errorf("%w: %.200s is not a route of this API; routes begin with /routing/v1/ or /tapestry/v1/", errRequest, r.URL.Path)
 }
 
 // appIn returns the application of a request whose body has named inBody, or none.
