@@ -1,6 +1,7 @@
 package tapestry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/feature/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
 // ProvidersApp, "providers", is the application under which [Routing] provides and finds content.
@@ -202,6 +204,14 @@ func (r *Routing) providers(ctx context.Context, c cid.Cid, patient bool, count 
 
 // routingError wraps an error of a Routing method that concerns no particular ID.
 func routingError(op string, err error) error { return &OpError{Op: op, Err: err} }
+
+// cutShort returns the error of a call with a result, which is nil unless ctx has run out of time.
+func cutShort(ctx context.Context, expiry time.Time, op string) error {
+	if _, bounded := ctx.Deadline(); ctx.Err() == nil && (!bounded || time.Now().Before(expiry)) {
+		return nil
+	}
+	return routingError(op, overlay.Indeterminate(cmp.Or(ctx.Err(), context.DeadlineExceeded)))
+}
 
 // StartProviding queues keys to be provided until they are withdrawn, without waiting for the
 // network. The queue is processed once the node is a member. Keys that are already provided are

@@ -72,7 +72,7 @@ func (r *Routing) GetPublicKey(ctx context.Context, p peer.ID) (crypto.PubKey, e
 // storedKey returns the public key of p that a node has stored with PutValue.
 func (r *Routing) storedKey(ctx context.Context, p peer.ID) (crypto.PubKey, error) {
 	value, err := r.GetValue(ctx, routing.KeyForPublicKey(p))
-	if err != nil {
+	if value == nil {
 		return nil, err
 	}
 	key, err := crypto.UnmarshalPublicKey(value)
@@ -101,12 +101,13 @@ func (r *Routing) roots(ctx context.Context, keys []ID) ([]peer.AddrInfo, error)
 // is the first result for its own ID. The peers' addresses are added to the peerstore.
 //
 // The result never includes this host. If that is the only root, the result is its closest
-// neighbor, and if it has none, the error is [ErrNoRoute].
+// neighbor, and if it has none, the error is [ErrNoRoute]. If ctx runs out of time, the peers found
+// so far come with an error.
 func (r *Routing) GetClosestPeers(ctx context.Context, key string) ([]peer.ID, error) {
 	if key == "" {
 		return nil, routingError("closest peers", fmt.Errorf("%w: an empty key", ErrOption))
 	}
-	g := GUIDFromBytes([]byte(key))
+	g, expiry := GUIDFromBytes([]byte(key)), overlay.Expiry(ctx)
 	roots, err := r.roots(ctx, append([]ID{g}, overlayOf(r.node).SaltedKeys(g)...))
 	if err != nil {
 		return nil, err
@@ -119,14 +120,14 @@ func (r *Routing) GetClosestPeers(ctx context.Context, key string) ([]peer.ID, e
 		}
 	}
 	if len(ids) > 0 {
-		return ids, nil
+		return ids, cutShort(ctx, expiry, "closest peers")
 	}
 	neighbors := r.RoutingTable().ListPeers()
 	if len(neighbors) == 0 {
 		return nil, routingError("closest peers", fmt.Errorf("%w: this node knows no other", ErrNoRoute))
 	}
 	distance := func(p peer.ID) ID { return idspace.RingDistance(NodeIDFromPeer(p), g) }
-	return []peer.ID{slices.MinFunc(neighbors, func(a, b peer.ID) int { return idspace.Compare(distance(a), distance(b)) })}, nil
+	return []peer.ID{slices.MinFunc(neighbors, func(a, b peer.ID) int { return idspace.Compare(distance(a), distance(b)) })}, cutShort(ctx, expiry, "closest peers")
 }
 
 // A RoutingTable is a live view of the members to which a node has links: those in its neighbor map

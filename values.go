@@ -88,11 +88,13 @@ func Quorum(n int) routing.Option {
 // GetValue returns the best value of key among the replies of a majority of its roots; for IPNS
 // records, that is the newest. The error is routing.ErrNotFound if the roots have no value, and
 // [ErrUnknown] if too few roots reply or the roots may not have received the value yet.
-// With routing.Offline, only this node's store is consulted.
+// With routing.Offline, only this node's store is consulted. As in kad-dht, a value of fewer roots
+// is returned if the others fail, and comes with an error if ctx has run out of time.
 //
 // Expired values are deleted. If a node from [NewRouting] finds no value with the option
 // routing.Expired, the error therefore also matches routing.ErrNotSupported.
 func (r *Routing) GetValue(ctx context.Context, key string, opts ...routing.Option) (best []byte, err error) {
+	expiry := overlay.Expiry(ctx)
 	for value, err := range retrySeq(ctx, r, false, r.search(ctx, "get value", key, opts)) {
 		var o routing.Options
 		if err == routing.ErrNotFound && r.node.settings.standalone && o.Apply(opts...) == nil && o.Expired {
@@ -103,7 +105,7 @@ func (r *Routing) GetValue(ctx context.Context, key string, opts ...routing.Opti
 		}
 		best = value
 	}
-	return best, nil
+	return best, cutShort(ctx, expiry, "get value")
 }
 
 // search iterates over successively better values of key.

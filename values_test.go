@@ -2,6 +2,7 @@ package tapestry_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -348,5 +349,32 @@ func TestValueOptionsOfKadDHT(t *testing.T) {
 				t.Errorf("quorum %d: %q, %v after %v", quorum, got, err, took)
 			}
 		}
+	})
+}
+
+// The reader is a root, and so has a part of each result without any reply.
+func TestPartialResultsReportTheTimeout(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		all := routingOverlay(t, net, 8, tapestry.WithNamespacedValidator("app", anyValue{}))
+		noError(t, all[0].PutValue(t.Context(), "/app/key", []byte("value")))
+		pass(time.Minute)
+		roots := tapestry.RootsOf(all[0].Node(), "/app/key")
+		i := slices.IndexFunc(all, func(r *tapestry.Routing) bool { return r.Node().ID() == roots[0] })
+		read := func(want error) {
+			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+			defer cancel()
+			if got, err := all[i].GetValue(ctx, "/app/key"); string(got) != "value" || !errors.Is(err, want) {
+				t.Errorf("GetValue: %q, %v; want %v", got, err, want)
+			}
+			ctx, cancel = context.WithTimeout(t.Context(), 200*time.Millisecond)
+			defer cancel()
+			if got, err := all[i].GetClosestPeers(ctx, string(all[i].Host().ID())); len(got) == 0 || !errors.Is(err, want) {
+				deadline, _ := ctx.Deadline()
+				t.Errorf("GetClosestPeers: %v, %v with %v left; want %v", got, err, time.Until(deadline), want)
+			}
+		}
+		read(nil)
+		net.Partition(i)
+		read(context.DeadlineExceeded)
 	})
 }

@@ -170,7 +170,7 @@ func peersFound(ctx context.Context, infos ...peer.AddrInfo) results.ResultIter[
 // GetIPNS returns the IPNS record of a name.
 func (r *router) GetIPNS(ctx context.Context, name ipns.Name) (*ipns.Record, error) {
 	raw, err := r.routing.GetValue(ctx, string(name.RoutingKey()))
-	if err != nil {
+	if raw == nil { // A signed record is of use even after a timeout.
 		return nil, resultInfoFrom(ctx).fail(err)
 	}
 	return ipns.UnmarshalRecord(raw)

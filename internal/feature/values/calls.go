@@ -61,13 +61,10 @@ func (s *Service) Search(ctx context.Context, op, key string, opts []routing.Opt
 	if len(best.Bytes) > 0 && !yield(bytes.Clone(best.Bytes)) {
 		return nil
 	}
-	if o.Offline {
-		if len(best.Bytes) == 0 {
-			return routing.ErrNotFound
-		}
-		return nil
+	err = routing.ErrNotFound
+	if !o.Offline {
+		err = s.call(ctx, op, func(ctx context.Context) error { return s.search(ctx, key, quorumOf(o), best, yield) })
 	}
-	err = s.call(ctx, op, func(ctx context.Context) error { return s.search(ctx, key, quorumOf(o), best, yield) })
 	if len(best.Bytes) > 0 && !errors.Is(err, overlay.ErrClosed) && !errors.Is(err, overlay.ErrLeft) {
 		return nil // This node's own copy is a result, even if no root can be asked.
 	}
