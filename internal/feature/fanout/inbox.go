@@ -140,18 +140,24 @@ func (in *inbox) persistSince(ctx context.Context, since time.Time) {
 	in.put(ctx, sinceKey, binary.BigEndian.AppendUint64(nil, uint64(since.Unix())))
 }
 
-// put writes a datastore entry, and the records of messages with the same sync. A full disk must
-// not stop the delivery of messages, so a failure is only logged.
+// put writes an entry, unless it is empty, and the records of messages. Some datastores sync each
+// write, so they form one batch. A full disk must not stop messages, so a failure is only logged.
 func (in *inbox) put(ctx context.Context, k datastore.Key, value []byte, records ...datastore.Key) {
 	if in.store == nil {
 		return
 	}
 	ctx = context.WithoutCancel(ctx)
-	err := in.store.Put(ctx, k, value)
-	for _, record := range records {
-		err = errors.Join(err, in.store.Put(ctx, record, nil))
+	batch, err := in.store.Batch(ctx)
+	if err == nil && len(value) > 0 {
+		err = batch.Put(ctx, k, value)
 	}
-	if err := errors.Join(err, in.store.Sync(ctx, datastore.NewKey("/"))); err != nil {
+	for i := 0; i < len(records) && err == nil; i++ {
+		err = batch.Put(ctx, records[i], nil)
+	}
+	if err == nil {
+		err = errors.Join(batch.Commit(ctx), in.store.Sync(ctx, datastore.NewKey("/")))
+	}
+	if err != nil {
 		logger.Warnw("cannot record received messages; after a restart they may be delivered again", "error", err)
 	}
 }

@@ -14,8 +14,9 @@ import (
 
 func TestSweepDeletesExpiredRecordsOrWarns(t *testing.T) {
 	for _, fails := range []bool{false, true} {
+		sweeping := false
 		disk := failstore.NewFailstore(datastore.NewMapDatastore(), func(op string) error {
-			if fails && op == "batch-commit" {
+			if fails && sweeping && op == "batch-commit" {
 				return errors.New("disk failure")
 			}
 			return nil
@@ -28,8 +29,9 @@ func TestSweepDeletesExpiredRecordsOrWarns(t *testing.T) {
 		if _, _, err := in.begin(key, time.Time{}, expires); err != nil {
 			t.Fatal(err)
 		}
-		in.put(t.Context(), storeKey(expires, key), nil)
+		in.put(t.Context(), sinceKey, nil, storeKey(expires, key))
 		in.end(key, handled)
+		sweeping = true
 		logged := logtest.Warnings(t, "tapestry/pub", func() { in.sweep(t.Context()) })
 		kept, err := in.store.Has(t.Context(), storeKey(expires, key))
 		if err != nil || kept != fails || strings.Contains(logged, "cannot delete") != fails {

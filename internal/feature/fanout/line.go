@@ -21,6 +21,11 @@ type line struct {
 	serving bool          // a goroutine runs Service.serve
 	calls   uint64        // Service.calls when the current message got its turn
 	changed chan struct{} // closed by the next change
+
+	latest                 *wire.ServersHeader // the note of the latest turn
+	records                []datastore.Key     // of the turns since the last write
+	saved, ahead           spans               // the next run would refuse these; see Service.save
+	writeTime, handlerTime time.Duration       // the latest of each
 }
 
 // A parcel is what it takes to run the handler of a message.
@@ -79,16 +84,10 @@ func (s *Service) serve(ctx context.Context, l *line) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for len(l.queue.turns) > 0 && ctx.Err() == nil {
-		t, missed, wait := l.next(time.Now())
-		if t == nil {
-			s.sleep(ctx, wait, l.changed, nil)
-			continue
+		s.serveNext(ctx, l)
+		if len(l.ahead) > 0 && (len(l.queue.turns) == 0 || ctx.Err() != nil) {
+			s.save(ctx, l, nil)
 		}
-		t.in.Missed, l.calls = missed, s.calls
-		l.notify()
-		note := wire.Pack(l.note())
-		s.unlocked(func() { s.runHandler(ctx, t, note) })
-		l.queue.current = nil
 	}
 	l.serving = false
 	if l.first == 0 { // No message was ordered.
@@ -99,23 +98,41 @@ func (s *Service) serve(ctx context.Context, l *line) {
 // nestedKey marks the context of a handler.
 type nestedKey struct{}
 
-// runHandler persists that a message has had its turn, and then runs its handler.
-func (s *Service) runHandler(ctx context.Context, t *turn, note []byte) {
-	var records []datastore.Key
-	if t.expires >= minuteOf(time.Now()) { // No sweep would delete an expired one.
-		records = append(records, storeKey(t.expires, keyOf(t.in.From, t.in.ID)))
+// serveNext waits for the next turn, or persists it and runs its handler. The caller holds s.mu.
+func (s *Service) serveNext(ctx context.Context, l *line) {
+	t, missed, wait := l.next(time.Now())
+	if t == nil {
+		s.sleep(ctx, wait, l.changed, nil)
+		return
 	}
-	s.inbox.putNote(ctx, t.line.key(0), note, records...)
-	s.mu.Lock()
+	t.in.Missed, l.calls, l.latest = missed, s.calls, l.note()
+	l.notify()
+	if t.expires >= minuteOf(time.Now()) { // No sweep would delete an expired one.
+		l.records = append(l.records, storeKey(t.expires, keyOf(t.in.From, t.in.ID)))
+	}
+	if t.header == nil || len(l.closed.minus(l.saved)) > 0 {
+		s.save(ctx, l, l.queue.concurrentWith(t).when(l.handlerTime < l.writeTime))
+	}
 	delete(s.queued, t.key)
-	s.mu.Unlock()
 	ctx, cancel := context.WithTimeoutCause(context.WithValue(ctx, nestedKey{}, true), handlerTimeout, errHandlerTimeout)
 	defer cancel()
-	if err := s.node.DeliverNested(ctx, t.in); err != nil {
-		s.inbox.end(t.key, failed)
-	} else {
-		s.inbox.end(t.key, handled)
-	}
+	began, result := time.Now(), handled
+	s.unlocked(func() {
+		if s.node.DeliverNested(ctx, t.in) != nil {
+			result = failed
+		}
+	})
+	s.inbox.end(t.key, result)
+	l.queue.current, l.handlerTime = nil, time.Since(began)
+}
+
+// save persists the turns so far. The messages in ahead then need no write of their own, but count
+// as missed if this node crashes before the next one. The caller holds s.mu.
+func (s *Service) save(ctx context.Context, l *line, ahead spans) {
+	l.latest.Running = ahead.pack()
+	note, records, began := wire.Pack(l.latest), l.records, time.Now()
+	s.unlocked(func() { s.inbox.putNote(ctx, l.key(0), note, records...) })
+	l.saved, l.ahead, l.records, l.writeTime = unpackSpans(l.latest.Held).plus(ahead), ahead, nil, time.Since(began)
 }
 
 // isBehind waits until a message has left the queue, or ctx is done, or the sender should stop

@@ -143,7 +143,7 @@ func entries(t *testing.T, store datastore.Datastore) (n int) {
 	return n
 }
 
-// Release 0.10.0 wrote notes that expire, and not indefinitelyy message.
+// Release 0.10.0 wrote notes that expire, and not for every message.
 func TestOlderNoteIsCompletedFromRecords(t *testing.T) {
 	t.Parallel()
 	store := datastore.NewMapDatastore()

@@ -41,6 +41,7 @@ type order struct {
 // newOrder returns the order of a stream. saved is its latest note, or nil. For room, see queue.
 func newOrder(saved *wire.ServersHeader, room *int, now time.Time) order {
 	o := order{queue: queue{room: room}, closed: unpackSpans(saved.GetHeld()), first: saved.GetFirst(), used: now}
+	o.skip(unpackSpans(saved.GetRunning())) // Their handlers may have run before a crash.
 	if o.first == 0 {
 		o.since = math.MaxUint64
 	}

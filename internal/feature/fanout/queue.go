@@ -63,6 +63,17 @@ func (q *queue) pop() *turn {
 	return t
 }
 
+// concurrentWith returns the next messages, as far as their calls have overlapped with that of t.
+func (q *queue) concurrentWith(t *turn) (numbers spans) {
+	for _, u := range q.turns {
+		if u.header == nil || len(t.number.minus(u.before)) == 0 {
+			break
+		}
+		numbers = numbers.plus(u.number).newest(anyCount)
+	}
+	return numbers
+}
+
 // isFull reports whether too many messages are waiting between a missing one and t.
 func (o *order) isFull(t *turn) bool {
 	absent := o.outstanding(t.held)
