@@ -139,6 +139,8 @@ func ServersOf(core node.View, key idspace.ID, m *wire.ServersRequest) (*wire.Se
 	reply := &wire.ServersReply{More: more || len(live) > wire.MaxServers}
 	if len(live) == 0 {
 		reply.Doubt = uint32(core.RootDoubt(object, key))
+	} else {
+		reply.Doubt = uint32(core.Doubt(absence.Query{Members: true}))
 	}
 	for _, s := range dead[:min(len(dead), wire.MaxServers)] {
 		reply.Silent = append(reply.Silent, s.ID[:]...)

@@ -37,7 +37,7 @@ func (c *Caster) failForClient(e env.Env, s *multicastState) {
 	}
 	if doubt := c.Absence.Doubt(e.Now(), absence.Query{Requester: true, Members: true}); doubt != absence.None {
 		s.sum.Failed = sum(s.sum.Failed, 1)
-		s.replies.addUnanswered(wire.ID(s.msg.Prefix), int(s.msg.Digits), "its router "+doubt.String())
+		s.replies.addUnanswered(wire.ID(s.msg.Prefix), int(s.msg.Digits), absence.OfRouter+doubt.String())
 	}
 }
 

@@ -54,6 +54,9 @@ func (d Doubt) RootsAreMoving() bool { return d == Restarted || d == Merging }
 // the withdrawals of the other side.
 func (d Doubt) IsPartition() bool { return Alone <= d && d <= Minority }
 
+// OfRouter precedes the doubt that a router adds to a client's multicast. Clients match it.
+const OfRouter = "its router "
+
 // Explain says why a result is unknown, given the doubts of this node and of another root. It
 // returns "" if there are none.
 func Explain(own, root Doubt) string {

@@ -10,6 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
+	"github.com/tapestry-dolr/tapestry/surrogate/absence"
 )
 
 // A delivery tracks one message until all servers of its object have received it.
@@ -26,6 +27,7 @@ type delivery struct {
 	work         time.Duration                   // the longest that a server has taken to answer a multicast
 	multicastAt  time.Time                       // when the message was first multicast; zero if never
 	servers      map[idspace.ID]*recipient
+	rootsCutOff  bool                    // all roots that have replied think themselves in a partition
 	truncated    bool                    // the object has more servers than the roots list
 	subtrees     []*wire.Unanswered      // subtrees to send the message to
 	unconfirmed  []unconfirmedSubtree    // subtrees that got the message but did not answer; they are queried
@@ -101,6 +103,7 @@ func (d *delivery) applyRootReplies(replies []*wire.ServersReply) {
 		return
 	}
 	d.listed = true
+	d.rootsCutOff = !slices.ContainsFunc(replies, func(r *wire.ServersReply) bool { return !absence.Doubt(r.Doubt).IsPartition() })
 	for _, to := range d.servers {
 		to.gone, to.silent = to.listed, d.mayBeCutOff(to)
 	}
@@ -364,6 +367,9 @@ func (d *delivery) result() Report {
 	}
 	all := d.counted
 	all.Failed += unanswered
+	if d.rootsCutOff && d.Doubt() == absence.None { // A client has no doubt of its own.
+		all.Failed++
+	}
 	for _, handled := range d.handled {
 		all.Reached++
 		if handled {

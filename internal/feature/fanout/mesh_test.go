@@ -60,6 +60,7 @@ type member struct {
 	mesh  *mesh
 	index int
 	cfg   Config
+	doubt absence.Doubt // of the roots that it asks
 
 	// mesh.mu guards the rest.
 	service  *Service
@@ -115,7 +116,7 @@ func (*member) Doubt() absence.Doubt                   { return absence.None }
 func (*member) ReadQuorum() int                        { return 1 }
 
 func (m *member) Query(context.Context, idspace.ID, string, []byte) (overlay.Delivery, error) {
-	reply := new(wire.ServersReply)
+	reply := &wire.ServersReply{Doubt: uint32(m.doubt)}
 	for _, other := range m.mesh.members {
 		reply.Members = append(reply.Members, other.cfg.Self[:]...)
 	}

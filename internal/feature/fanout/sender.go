@@ -3,6 +3,8 @@ package fanout
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -104,8 +106,8 @@ func resultOf(subtree *wire.Unanswered, o *env.Outcome) subtreeResult {
 	}
 	r := subtreeResult{answer: readAnswer(all)}
 	switch {
-	case o.Spread.Failed <= len(o.Unanswered):
-		r.missing = o.Unanswered
+	case o.Spread.Failed <= len(o.Unanswered): // No retry would resolve a router's doubt.
+		r.missing = slices.DeleteFunc(o.Unanswered, func(u *wire.Unanswered) bool { return strings.HasPrefix(u.Why, absence.OfRouter) })
 	case len(o.Unanswered) == wire.MaxUnanswered && int(subtree.Digits) < idspace.Hex.Digits():
 		r.missing, r.split = childrenOf(subtree), true
 	default:
