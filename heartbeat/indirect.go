@@ -55,7 +55,7 @@ func (m *Monitor) probeIndirectly(e env.Env, id idspace.ID, w *watch) {
 		return
 	}
 	d := w.ensureEvidence()
-	m.endIndirectProbe(d)
+	delete(m.indirectTargets, d.seq)
 	d.indirectProbe = indirectProbe{seq: e.Rand().Uint64() | 1, pending: helpers, searches: searches}
 	m.indirectTargets[d.indirectProbe.seq] = id
 	for _, h := range helpers {
@@ -103,17 +103,11 @@ func (m *Monitor) helpers(id idspace.ID, all bool) (ids []idspace.ID) {
 	}
 	// Suspects count above, so that a mass failure does not multiply the probes.
 	usable = slices.DeleteFunc(usable, func(l *links.Link) bool { return l.Suspect })
-	var distances []idspace.ID // distances[i] is the ring distance from ids[i] to id
-	for _, l := range usable {
-		far := idspace.RingDistance(l.ID, id)
-		at := len(distances)
-		for at > 0 && idspace.Compare(far, distances[at-1]) < 0 {
-			at--
-		}
-		if at < limit {
-			keep := min(len(distances), limit-1)
-			distances, ids = slices.Insert(distances[:keep], at, far), slices.Insert(ids[:keep], at, l.ID)
-		}
+	slices.SortStableFunc(usable, func(a, b *links.Link) int {
+		return idspace.Compare(idspace.RingDistance(a.ID, id), idspace.RingDistance(b.ID, id))
+	})
+	for _, l := range usable[:min(limit, len(usable))] {
+		ids = append(ids, l.ID)
 	}
 	return ids
 }
@@ -210,12 +204,6 @@ func (m *Monitor) onOverdueAck(e env.Env, from idspace.ID, a *wire.IndirectAck) 
 	e.Post(&env.Verdict{Peer: id, For: env.Heartbeat, By: from})
 }
 
-func (m *Monitor) endIndirectProbe(d *evidence) {
-	if d.indirectProbe.seq != 0 {
-		delete(m.indirectTargets, d.indirectProbe.seq)
-	}
-}
-
 // requester is a peer that has asked this node for an indirect probe.
 type requester struct {
 	id  idspace.ID
@@ -253,7 +241,7 @@ func (m *Monitor) answerRequesters(e env.Env, w *watch, found wire.Finding) {
 		return
 	}
 	requesters := w.evidence.requesters
-	m.endIndirectProbe(w.evidence)
+	delete(m.indirectTargets, w.evidence.seq)
 	w.evidence = nil
 	for _, x := range requesters {
 		e.Send(x.id, &wire.IndirectAck{Seq: x.seq, Finding: found})

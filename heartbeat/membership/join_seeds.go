@@ -40,10 +40,7 @@ func (j *joiner) nextAttempt() {
 // neighbors may be wrong, and because skipping would use up the rounds within seconds. A founder
 // must ask every seed.
 func (j *joiner) skipUnreachableSeeds(e env.Env) {
-	if j.attempt.turn > len(j.attempt.seeds) || j.foundingClaim.since != 0 {
-		return
-	}
-	if !slices.ContainsFunc(j.attempt.seeds, j.links.Linked) {
+	if j.attempt.turn > len(j.attempt.seeds) || j.foundingClaim.since != 0 || !slices.ContainsFunc(j.attempt.seeds, j.links.Linked) {
 		return
 	}
 	for !j.links.Linked(j.seed()) && !j.candidates.unreachable.freshRelay(e, j.seed()).IsZero() {

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -111,28 +110,11 @@ const (
 
 var errMulticastLimit = fmt.Errorf("%w: an application runs at most %d multicasts, of %d KiB in total", ErrBusy, maxMulticasts, maxMulticastBytes>>10)
 
-// multicastTurns holds a semaphore of maxMulticastBytes for each application.
-type multicastTurns struct {
-	mu    sync.Mutex
-	byApp map[string]*semaphore.Weighted
-}
-
-func (m *multicastTurns) of(app string) *semaphore.Weighted {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.byApp == nil {
-		m.byApp = map[string]*semaphore.Weighted{}
-	}
-	if m.byApp[app] == nil {
-		m.byApp[app] = semaphore.NewWeighted(maxMulticastBytes)
-	}
-	return m.byApp[app]
-}
-
 // awaitMulticastTurn waits until app may start a multicast with a payload of the given size. It
 // gives up with ErrBusy after half of the time until ctx's deadline.
 func (n *Node) awaitMulticastTurn(ctx context.Context, app string, size int) (done func(), err error) {
-	turns := n.multicasts.of(app)
+	stored, _ := n.multicasts.LoadOrStore(app, semaphore.NewWeighted(maxMulticastBytes))
+	turns := stored.(*semaphore.Weighted)
 	weight := int64(max(size, maxMulticastBytes/maxMulticasts))
 	if !turns.TryAcquire(weight) {
 		half, cancel := n.WithTimeFraction(ctx, 0.5)

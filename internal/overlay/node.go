@@ -19,6 +19,7 @@ import (
 	"cmp"
 	"context"
 	"math/rand/v2"
+	"sync"
 	"sync/atomic"
 
 	"github.com/ipfs/go-datastore"
@@ -66,7 +67,7 @@ type Node struct {
 	chooser        *choice.Chooser
 	streams        streamQueues
 	servers        serverCache
-	multicasts     multicastTurns
+	multicasts     sync.Map              // a semaphore of maxMulticastBytes for each application
 	awaitsContacts atomic.Bool           // Bootstrap has been called on a node without contacts
 	bootstrapped   atomic.Bool           // Bootstrap has made its request
 	joinErr        atomic.Pointer[error] // error of the last Join, or nil

@@ -94,7 +94,7 @@ func (c *Caster) openBranches(s *multicastState) (branches []*branch) {
 	}
 	openHoles(wire.IDs(s.gone))
 	if s.msg.Insertion == nil {
-		openHoles(slices.DeleteFunc(slices.Clone(c.Tables.Away), func(id idspace.ID) bool { return c.Members.Relay(id).IsZero() }))
+		openHoles(slices.DeleteFunc(slices.Clone(c.Tables.Away), func(id idspace.ID) bool { return c.Members.Reaches(id).IsZero() }))
 		certain := len(branches)
 		openHoles(c.Members.Candidates())
 		for _, b := range branches[certain:] {
@@ -143,10 +143,9 @@ func (c *Caster) assign(e env.Env, s *multicastState, b *branch) {
 		c.close(e, s, b)
 		return
 	}
-	b.to, b.state, b.polled = to, sent, false
-	b.via = idspace.ID{}
+	b.to, b.via, b.state, b.polled = to, idspace.ID{}, sent, false
 	if s.msg.Insertion == nil {
-		b.via = c.Members.Relay(to)
+		b.via = c.Members.Reaches(to)
 	}
 	if to.IsZero() { // wait for a suspected node to recover, or for the slot to be refilled
 		b.tried = nil
@@ -331,8 +330,8 @@ func (c *Caster) branchTimeout(e env.Env, s *multicastState, b *branch) {
 		c.close(e, s, b)
 	case b.to.IsZero():
 		c.assign(e, s, b)
-	case s.msg.Insertion == nil && !c.Members.Relay(b.to).IsZero():
-		b.via = c.Members.Relay(b.to)
+	case s.msg.Insertion == nil && !c.Members.Reaches(b.to).IsZero():
+		b.via = c.Members.Reaches(b.to)
 		peer{b.to, b.via}.send(e, s.pollMessage())
 		e.Post(&env.Unheard{Peer: b.via})
 		e.SetTimer(branchTimer(s, b), pollInterval)

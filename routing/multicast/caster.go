@@ -47,8 +47,8 @@ type Members interface {
 	Candidates() []idspace.ID
 	// MaybeCutOff returns the nodes that would fill an empty slot, and count as dead without proof.
 	MaybeCutOff(now mono.Time) []idspace.ID
-	// Relay returns a neighbor that relays to node id, or zero if there is none or id is not cut off.
-	Relay(id idspace.ID) idspace.ID
+	// Reaches returns a neighbor that relays to id, or zero if there is none or id is not cut off.
+	Reaches(id idspace.ID) idspace.ID
 	// CanRelay reports whether this node can relay from one node to another.
 	CanRelay(from, to idspace.ID) bool
 }
@@ -143,24 +143,21 @@ func (c *Caster) OnTimer(e env.Env, k env.TimerKey) {
 	switch k.What {
 	case timerEnd:
 		c.expire(e, s)
-		return
 	case timerLease:
 		c.checkLease(e, s)
-		return
 	case timerRelease:
 		s.overdue = true
 		c.finish(e, s)
-		return
 	case timerOpen:
 		c.open(e, s)
-		return
-	}
-	for _, b := range s.branches {
-		if b.to == k.Peer && b.state != done { // several branches without a node may share this timer
-			c.branchTimeout(e, s, b)
+	default:
+		for _, b := range s.branches {
+			if b.to == k.Peer && b.state != done { // several branches without a node may share this timer
+				c.branchTimeout(e, s, b)
+			}
 		}
+		c.finish(e, s)
 	}
-	c.finish(e, s)
 }
 
 // OnActivated is called when this node has become a member. Most slots of its neighbor map are
@@ -178,7 +175,7 @@ func (c *Caster) OnChanged(e env.Env, m *env.Changed) {
 // OnUnreachable handles a former neighbor that can no longer be dialed. The subtrees for which it
 // was responsible are reassigned to other nodes, unless a relay reaches it.
 func (c *Caster) OnUnreachable(e env.Env, u *env.Unreachable) {
-	if !c.Tables.Map.Has(u.Peer) && c.Members.Relay(u.Peer).IsZero() {
+	if !c.Tables.Map.Has(u.Peer) && c.Members.Reaches(u.Peer).IsZero() {
 		c.reassignFrom(e, u.Peer, true)
 	}
 }

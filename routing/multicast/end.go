@@ -61,7 +61,7 @@ func (c *Caster) expire(e env.Env, s *multicastState) {
 			s.fail(c.cfg.Self, c.Tables.Space.Digits(), "no answer in time")
 		}
 		s.localDone, s.postponed = true, false
-		e.SetTimer(endTimer(s), s.deadline.Sub(e.Now()))
+		e.SetTimer(s.timer(timerEnd), s.deadline.Sub(e.Now()))
 		c.finish(e, s)
 		return
 	}
@@ -79,7 +79,7 @@ func (c *Caster) end(e env.Env, s *multicastState) {
 	s.ended, s.branches = true, nil
 	c.charge(s, -1)
 	delete(c.tickets, s.ticket)
-	e.StopTimer(endTimer(s))
+	e.StopTimer(s.timer(timerEnd))
 	if s.msg.Question != nil {
 		c.finalizeReplies(s)
 	}
@@ -96,7 +96,7 @@ func (c *Caster) end(e env.Env, s *multicastState) {
 		c.sendSum(e, s)
 	case insertion && s.released:
 	case insertion:
-		e.StopTimer(releaseTimer(s))
+		e.StopTimer(s.timer(timerRelease))
 		e.Post(&env.Inserted{
 			Node: wire.ID(s.msg.Prefix), Insertion: s.msg.Insertion, Reached: int(s.sum.Reached), Failed: int(s.sum.Failed),
 		})
@@ -117,7 +117,7 @@ func (c *Caster) sendSum(e env.Env, s *multicastState) {
 	peer{s.from, s.via}.ack(e, c.finalAck(s))
 	c.ackOtherSenders(e, s)
 	if len(s.replies.unmerged.answers) > 0 { // keep the replies while the parent may still poll for them
-		e.SetTimer(endTimer(s), baseTimeout)
+		e.SetTimer(s.timer(timerEnd), baseTimeout)
 	}
 }
 
@@ -138,12 +138,8 @@ func (c *Caster) finalAck(s *multicastState) *wire.MulticastAck {
 	}
 }
 
-func endTimer(s *multicastState) env.TimerKey {
-	return env.TimerKey{Machine: env.Multicast, What: timerEnd, N: s.key}
-}
-
-func leaseTimer(s *multicastState) env.TimerKey {
-	return env.TimerKey{Machine: env.Multicast, What: timerLease, N: s.key}
+func (s *multicastState) timer(what uint8) env.TimerKey {
+	return env.TimerKey{Machine: env.Multicast, What: what, N: s.key}
 }
 
 // checkLease ends s before its deadline if its caller has gone, or if no parent has polled it since
@@ -151,7 +147,7 @@ func leaseTimer(s *multicastState) env.TimerKey {
 func (c *Caster) checkLease(e env.Env, s *multicastState) {
 	if s.appCall != 0 || (s.awaited && s.from != c.cfg.Self) {
 		s.awaited = false
-		e.SetTimer(leaseTimer(s), baseTimeout)
+		e.SetTimer(s.timer(timerLease), baseTimeout)
 		return
 	}
 	if !s.localDone {

@@ -91,13 +91,11 @@ func (c *Caster) onDuplicate(e env.Env, own *multicastState, from peer, m *wire.
 	switch {
 	case s != nil && s.ended:
 		from.ack(e, c.finalAck(s))
-	case s != nil:
-		from.ack(e, &wire.MulticastAck{Call: own.call})
-	case own.ended, own.localDone:
+	case s == nil && (own.ended || own.localDone):
 		from.ack(e, &wire.MulticastAck{Call: own.call, Done: true, Alone: own.sum.Alone})
 	default:
 		from.ack(e, &wire.MulticastAck{Call: own.call})
-		if len(own.otherSenders) < maxOtherSenders {
+		if s == nil && len(own.otherSenders) < maxOtherSenders {
 			own.otherSenders = append(own.otherSenders, from)
 		}
 	}
@@ -110,12 +108,12 @@ const maxOtherSenders = 16
 func (c *Caster) begin(e env.Env, s *multicastState) {
 	left := s.deadline.Sub(e.Now())
 	if left > baseTimeout {
-		e.SetTimer(leaseTimer(s), baseTimeout)
+		e.SetTimer(s.timer(timerLease), baseTimeout)
 	}
 	if s.msg.Question != nil {
 		left -= mergeReserve(left)
 	}
-	e.SetTimer(endTimer(s), left)
+	e.SetTimer(s.timer(timerEnd), left)
 	switch {
 	case s.level >= s.below:
 		// This node has taken over a dead node's subtree, but has already forwarded the message in all of
@@ -134,7 +132,7 @@ func (c *Caster) begin(e env.Env, s *multicastState) {
 	case s.msg.Insertion == nil && e.Now() < c.filledAt:
 		s.postponed = true
 		c.startLocal(e, s)
-		e.SetTimer(env.TimerKey{Machine: env.Multicast, What: timerOpen, N: s.key}, c.filledAt.Sub(e.Now()))
+		e.SetTimer(s.timer(timerOpen), c.filledAt.Sub(e.Now()))
 	default:
 		c.startLocal(e, s)
 		c.open(e, s)

@@ -57,11 +57,9 @@ func (c *Caster) onFinalAck(e env.Env, s *multicastState, b *branch, a *wire.Mul
 	switch {
 	case b.kind == clientBranch:
 		c.onClientAck(e, s, b, a)
-	case s.relaysInsertion(b):
-		c.close(e, s, b)
 	case restarted && s.msg.Insertion == nil:
 		c.replaceNode(e, s, b, true)
-	case b.late && a.Reached == 0 && len(a.Unanswered) == 0: // no copy received, or counted by another parent
+	case s.relaysInsertion(b), b.late && a.Reached == 0 && len(a.Unanswered) == 0: // no copy received, or counted by another parent
 		c.close(e, s, b)
 	case declines(a) && !b.via.IsZero(): // if no other node takes the branch, failCutOff reports this one
 		c.assign(e, s, b)

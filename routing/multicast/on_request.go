@@ -14,15 +14,12 @@ import (
 
 // OnRequest starts the multicast of an application message to all nodes under a prefix.
 func (c *Caster) OnRequest(e env.Env, r *env.MulticastRequest) {
-	refused := env.OK
 	switch {
 	case !c.Router.Active():
-		refused = env.NotJoined
+		e.Deliver(&env.Outcome{Call: r.Call, Status: env.NotJoined})
+		return
 	case len(r.Payload) > wire.MaxPayload:
-		refused = env.TooLarge
-	}
-	if refused != env.OK {
-		e.Deliver(&env.Outcome{Call: r.Call, Status: refused})
+		e.Deliver(&env.Outcome{Call: r.Call, Status: env.TooLarge})
 		return
 	}
 	m := &wire.Multicast{
@@ -74,7 +71,7 @@ func (c *Caster) OnInsert(e env.Env, r *env.Insert) {
 		e.Post(&env.Inserted{Node: r.Node, Insertion: r.Insertion, Failed: 1})
 		return
 	}
-	e.SetTimer(releaseTimer(s), bystanderTimeout)
+	e.SetTimer(s.timer(timerRelease), bystanderTimeout)
 	c.begin(e, s)
 }
 

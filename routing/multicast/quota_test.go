@@ -74,7 +74,7 @@ type noMembers struct{}
 
 func (noMembers) Candidates() []idspace.ID           { return nil }
 func (noMembers) MaybeCutOff(mono.Time) []idspace.ID { return nil }
-func (noMembers) Relay(idspace.ID) idspace.ID        { return idspace.ID{} }
+func (noMembers) Reaches(idspace.ID) idspace.ID      { return idspace.ID{} }
 func (noMembers) CanRelay(_, _ idspace.ID) bool      { return false }
 
 // NoMembers exports it to the external tests.

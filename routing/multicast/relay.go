@@ -87,7 +87,7 @@ func (c *Caster) nextCutOff(s *multicastState, b *branch) (to idspace.ID, retry 
 	excluded := slices.Concat(s.excluded(b), wire.IDs(s.gone), b.relayed)
 	eligible := func(id idspace.ID) bool { return c.canServe(s, b, id) && !slices.Contains(excluded, id) }
 	for _, id := range c.Tables.Away {
-		if eligible(id) && !c.Members.Relay(id).IsZero() && (to.IsZero() || c.Tables.Space.Closer(id, to, prefix)) {
+		if eligible(id) && !c.Members.Reaches(id).IsZero() && (to.IsZero() || c.Tables.Space.Closer(id, to, prefix)) {
 			to = id
 		}
 	}
@@ -112,7 +112,7 @@ func (c *Caster) relayInsertion(e env.Env, s *multicastState) {
 	isMember := func(n neighbormap.Neighbor) bool { return !s.inserts(n.ID) && !c.Tables.Map.Pinned(n.ID) }
 	for _, id := range c.Tables.Away {
 		level := c.Tables.Space.CommonPrefix(c.cfg.Self, id)
-		b := &branch{kind: slotBranch, level: level, digit: c.Tables.Space.Digit(id, level), to: id, via: c.Members.Relay(id)}
+		b := &branch{kind: slotBranch, level: level, digit: c.Tables.Space.Digit(id, level), to: id, via: c.Members.Reaches(id)}
 		hasMember := slices.ContainsFunc(c.Tables.Map.Slot(level, b.digit), isMember)
 		if s.covers(level) && !hasMember && !s.inserts(id) && !b.via.IsZero() && !slices.ContainsFunc(served, b.sameSubtree) {
 			served = append(served, b)

@@ -14,10 +14,6 @@ import (
 // slow link, the joiner needs many seconds to accept all their connections.
 const bystanderTimeout = time.Second
 
-func releaseTimer(s *multicastState) env.TimerKey {
-	return env.TimerKey{Machine: env.Multicast, What: timerRelease, N: s.key}
-}
-
 // releaseJoiner reports an overdue insertion as complete if it waits only for bystanders. The
 // multicast continues.
 func (c *Caster) releaseJoiner(e env.Env, s *multicastState) {

@@ -94,8 +94,6 @@ type multicastMembers struct {
 	links *links.Table
 }
 
-func (n multicastMembers) Relay(id idspace.ID) idspace.ID { return n.Reaches(id) }
-
 func (n multicastMembers) CanRelay(from, to idspace.ID) bool {
 	return from != to && n.links.Linked(from) && !n.links.IsClient(from) && n.links.Linked(to)
 }
