@@ -21,7 +21,7 @@ type MulticastReport struct {
 	// Failed counts the subtrees of the overlay that did not respond, and for RouteToAll also the
 	// individual servers. A subtree has an unknown number of nodes, some of which may have received
 	// the message. See Multicast for members that cannot connect to each other. A node that may be
-	// cut off from its overlay counts the rest as one subtree (docs/absence.md).
+	// cut off from its overlay reports at least one (docs/absence.md).
 	Failed int
 }
 
@@ -106,7 +106,7 @@ func (n *Node) RouteToAll(ctx context.Context, g GUID, app AppID, payload []byte
 		return fail(err)
 	}
 	if overlayOf(n).DoubtAboutMembers() != absence.None {
-		all.Failed++
+		all.Failed = max(all.Failed, 1)
 	}
 	return MulticastReport(all), nil
 }

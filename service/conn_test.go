@@ -162,9 +162,11 @@ func TestCallsToAllNodesReportAPartition(t *testing.T) {
 		sleep(20 * time.Second)
 		check := func(wantGaps, wantFailed int) {
 			t.Helper()
-			report, err := first.RouteToAll(t.Context(), topic, app, nil)
-			if a, b := gaps(first), gaps(client); a != wantGaps || b != wantGaps || err != nil || report.Failed != wantFailed {
-				t.Errorf("%d and %d calls report a gap, want %d; RouteToAll: %+v, %v", a, b, wantGaps, report, err)
+			for i, n := range []*tapestry.Node{first, client} {
+				report, err := n.RouteToAll(t.Context(), topic, app, nil)
+				if got := gaps(n); got != wantGaps || err != nil || report.Failed != wantFailed {
+					t.Errorf("node %d: %d calls report a gap, want %d; RouteToAll: %+v, %v", i, got, wantGaps, report, err)
+				}
 			}
 		}
 		check(0, 0)

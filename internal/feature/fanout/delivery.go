@@ -367,8 +367,8 @@ func (d *delivery) result() Report {
 	}
 	all := d.counted
 	all.Failed += unanswered
-	if d.rootsCutOff && d.Doubt() == absence.None { // A client has no doubt of its own.
-		all.Failed++
+	if d.rootsCutOff { // A client has no doubt of its own.
+		all.Failed = max(all.Failed, 1)
 	}
 	for _, handled := range d.handled {
 		all.Reached++
