@@ -86,7 +86,7 @@ func (t *Table) Observe(c wire.Coord, rtt time.Duration) {
 		return
 	}
 	other.Error = max(other.Error, minPeerError)
-	if flatDistance(own, other) < minApart {
+	if own.FlatDistance(other) < minApart {
 		other.Vec[0] += 2 * minApart
 	}
 	t.moveTo(step(own, pulled(own, other, max(rtt, time.Microsecond).Seconds())))
@@ -96,7 +96,7 @@ func (t *Table) Observe(c wire.Coord, rtt time.Duration) {
 // has measured an RTT of rtt seconds to the node at other, and moves along the line between the two
 // points. The larger own.Error is compared with other.Error, the farther it moves.
 func pulled(own, other wire.Point, rtt float64) wire.Point {
-	flat := flatDistance(own, other)
+	flat := own.FlatDistance(other)
 	far := time.Duration((flat + own.Height + other.Height) * float64(time.Second)).Seconds() // rounded to ns
 	weight := own.Error / (own.Error + other.Error)
 	relativeError := math.Abs(far-rtt) / rtt
@@ -114,7 +114,7 @@ func pulled(own, other wire.Point, rtt float64) wire.Point {
 // gravity, and returns the resulting point.
 func step(from, to wire.Point) wire.Point {
 	share := 1.0
-	if far := flatDistance(from, to); far > maxMove {
+	if far := from.FlatDistance(to); far > maxMove {
 		share = maxMove / far
 	}
 	far := 0.0
@@ -128,16 +128,6 @@ func step(from, to wire.Point) wire.Point {
 	to.Height = min(max(to.Height, from.Height-maxMove, minHeight), from.Height+maxMove)
 	to.Error = min(to.Error, from.Error+maxErrorStep)
 	return to
-}
-
-// flatDistance returns the Euclidean distance between two points in seconds, ignoring their
-// heights.
-func flatDistance(a, b wire.Point) float64 {
-	sum := 0.0
-	for i := range a.Vec {
-		sum += (a.Vec[i] - b.Vec[i]) * (a.Vec[i] - b.Vec[i])
-	}
-	return math.Sqrt(sum)
 }
 
 // Estimate returns the RTT to a node at c as predicted by the coordinates. ok is false if either

@@ -59,11 +59,7 @@ func RestoreWhole(space idspace.Space, b []byte) (*CompactList, error) {
 		return nil, fmt.Errorf("%d bytes for a list of %d objects", len(b), n)
 	}
 	if threshold != minCachedItems {
-		guids := make([]idspace.ID, n)
-		for i := range guids {
-			guids[i] = idspace.ID(b[i*idspace.Size:])
-		}
-		return BuildWhole(space, guids)
+		return BuildWhole(space, wire.IDs(b[:n*idspace.Size]))
 	}
 	head := newPacker(make([]byte, 0, 2+kindBytes(n)+size), n)
 	r := &CompactList{data: append(head.data, b[:size]...), key: salted(space, 1), items: int32(n), kinds: uint8(head.kinds)}

@@ -94,10 +94,6 @@ func (r *BatchRecord) Name() Sum {
 	return SumOf(binary.BigEndian.AppendUint64(packed, counter))
 }
 
-// BatchPart implements Body so that Unpack can decode it. Package protocol/batch verifies the
-// proofs in its lists.
-var _ Body = (*BatchPart)(nil)
-
 func (m *BatchPart) check() error {
 	if m == nil || len(m.Lists) > MaxRoots {
 		return fmt.Errorf("batch part with %d lists", len(m.GetLists()))

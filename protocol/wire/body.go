@@ -17,14 +17,6 @@ type Body interface {
 	check() error
 }
 
-var _ = [...]Body{
-	(*Join)(nil), (*JoinReply)(nil), (*Publish)(nil), (*PublishReply)(nil), (*SelfProbe)(nil), (*SelfProbeReply)(nil),
-	(*Locate)(nil), (*LocateReply)(nil), (*AppMessage)(nil), (*AppReply)(nil), (*ValueRequest)(nil), (*ValueReply)(nil), (*GuestReply)(nil),
-	(*GatherRequest)(nil), (*GatherReply)(nil), (*RegisterRequest)(nil), (*RegisterReply)(nil), (*RegisterRecord)(nil), (*MergedValue)(nil),
-	(*ServersRequest)(nil), (*ServersReply)(nil), (*ServersMessage)(nil), (*ServersAnswer)(nil), (*ServersHeader)(nil), (*ServersGossip)(nil),
-	(*StoreRequest)(nil), (*StoreReply)(nil), (*StoreList)(nil),
-}
-
 // Pack encodes a body. It panics if encoding fails, which is a programming error: the caller must
 // have checked that all strings are valid UTF-8.
 func Pack(b Body) []byte {
@@ -72,12 +64,8 @@ func (m *Publish) check() error {
 }
 
 func (m *Locate) check() error {
-	if len(m.After) > 0 {
-		if err := checkID("after", m.After); err != nil {
-			return err
-		}
-	}
 	return errors.Join(
+		checkOptionalID("after", m.After),
 		checkID("guid", m.Guid), checkLen("app", len(m.App), MaxApp), checkLen("zone", len(m.Zone), MaxZone), checkCoord(m.Coord),
 		checkPacked("known replicas", m.Known, fingerprintSize, MaxFound), checkPacked("known nodes", m.Omit, fingerprintSize, MaxFound),
 	)
@@ -100,20 +88,7 @@ func (m *LocateReply) check() error {
 	if len(m.Nearest) > MaxNearest {
 		return fmt.Errorf("%d nearest nodes, at most %d allowed", len(m.Nearest), MaxNearest)
 	}
-	for _, r := range m.Nearest {
-		if err := checkRecord(r); err != nil {
-			return err
-		}
-	}
-	if m.Testimony != nil {
-		if err := checkRecord(m.Testimony); err != nil {
-			return err
-		}
-	}
-	if len(m.Silent) > 0 {
-		return checkID("unresponsive server", m.Silent)
-	}
-	return nil
+	return cmp.Or(checkRecords(m.Nearest), checkOptionalRecord(m.Testimony), checkOptionalID("unresponsive server", m.Silent))
 }
 
 // restore gives a sealed message the application that its sender has left out.
@@ -123,17 +98,8 @@ func (m *AppMessage) check() error {
 	if len(m.Sealed) > 0 && (len(m.Payload) > 0 || len(m.Prefix) > 0 || m.Origin != nil || m.Id != 0 || m.Race != 0) {
 		return errors.New("sealed message with fields that its box does not cover")
 	}
-	if m.Origin != nil {
-		if err := checkRecord(m.Origin); err != nil {
-			return err
-		}
-	}
-	if len(m.Guid) > 0 {
-		if err := checkID("guid", m.Guid); err != nil {
-			return err
-		}
-	}
 	return errors.Join(
+		checkOptionalRecord(m.Origin), checkOptionalID("guid", m.Guid),
 		checkLen("app", len(m.App), MaxApp), checkLen("payload", len(m.Payload), MaxPayload), checkIDs("via", m.Via, MaxHops),
 		checkSpan(m.Span), checkIDs("prefix", m.Prefix, 1),
 	)

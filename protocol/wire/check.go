@@ -19,6 +19,13 @@ func checkID(what string, b []byte) error {
 	return nil
 }
 
+func checkOptionalID(what string, b []byte) error {
+	if len(b) == 0 {
+		return nil
+	}
+	return checkID(what, b)
+}
+
 func checkIDs(what string, packed []byte, limit int) error {
 	if len(packed)%idspace.Size != 0 || len(packed) > limit*idspace.Size {
 		return fmt.Errorf("%s of %d bytes: want at most %d identifiers", what, len(packed), limit)
@@ -26,25 +33,22 @@ func checkIDs(what string, packed []byte, limit int) error {
 	return nil
 }
 
-func checkRefs(packed []byte) error {
-	if len(packed)%RefSize != 0 || len(packed) > MaxRefs*RefSize {
-		return fmt.Errorf("references of %d bytes: want at most %d of %d bytes", len(packed), MaxRefs, RefSize)
-	}
-	return nil
-}
+func checkRefs(packed []byte) error { return checkPacked("references", packed, RefSize, MaxRefs) }
 
-func checkDead(packed []byte) error {
-	if len(packed)%RefSize != 0 || len(packed) > MaxDead*RefSize {
-		return fmt.Errorf("dead references of %d bytes: want at most %d of %d bytes", len(packed), MaxDead, RefSize)
-	}
-	return nil
-}
+func checkDead(packed []byte) error { return checkPacked("dead references", packed, RefSize, MaxDead) }
 
 func checkLen(what string, n, limit int) error {
 	if n > limit {
 		return fmt.Errorf("%s of %d bytes, at most %d allowed", what, n, limit)
 	}
 	return nil
+}
+
+func checkOptionalRecord(r *SignedRecord) error {
+	if r == nil {
+		return nil
+	}
+	return checkRecord(r)
 }
 
 func checkRecord(r *SignedRecord) error {
@@ -126,10 +130,7 @@ func checkUse(u Use) error {
 }
 
 func (m *Hello) check() error {
-	if err := checkLen("network", len(m.Network), MaxNetwork); err != nil || m.Record == nil {
-		return err
-	}
-	return checkRecord(m.Record)
+	return cmp.Or(checkLen("network", len(m.Network), MaxNetwork), checkOptionalRecord(m.Record))
 }
 
 func (m *Beacon) check() error {
@@ -204,12 +205,7 @@ func checkInsertion(m *Insertion) error {
 const maxHoles = 2 * 8 * idspace.Size
 
 func checkAnnouncement(m *Announcement) error {
-	if m.Origin != nil {
-		if err := checkRecord(m.Origin); err != nil {
-			return err
-		}
-	}
-	return errors.Join(checkID("from", m.From), checkLen("app", len(m.App), MaxApp), checkLen("payload", len(m.Payload), MaxPayload))
+	return errors.Join(checkOptionalRecord(m.Origin), checkID("from", m.From), checkLen("app", len(m.App), MaxApp), checkLen("payload", len(m.Payload), MaxPayload))
 }
 
 func (m *MulticastAck) check() error {

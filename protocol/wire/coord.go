@@ -70,11 +70,16 @@ func (c Coord) Point() (p Point) {
 
 // Distance returns the estimated RTT between the nodes at p and q.
 func (p Point) Distance(q Point) time.Duration {
+	return time.Duration((p.FlatDistance(q) + p.Height + q.Height) * float64(time.Second))
+}
+
+// FlatDistance returns the distance between the vectors of p and q, without their heights.
+func (p Point) FlatDistance(q Point) float64 {
 	sum := 0.0
 	for i := range p.Vec {
 		sum += (p.Vec[i] - q.Vec[i]) * (p.Vec[i] - q.Vec[i])
 	}
-	return time.Duration((math.Sqrt(sum) + p.Height + q.Height) * float64(time.Second))
+	return math.Sqrt(sum)
 }
 
 // CoordIn returns the coordinate in a validated field, or the unknown coordinate if the field is

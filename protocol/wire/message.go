@@ -47,15 +47,6 @@ type Message interface {
 	check() error
 }
 
-var _ = [...]Message{
-	(*Hello)(nil), (*Beacon)(nil), (*BeaconAck)(nil), (*Unlink)(nil), (*Leave)(nil), (*LeafSet)(nil),
-	(*Row)(nil), (*RecordRequest)(nil), (*Records)(nil), (*Routed)(nil), (*Ack)(nil),
-	(*Multicast)(nil), (*MulticastAck)(nil), (*Inserted)(nil), (*Strangers)(nil), (*Witness)(nil), (*WitnessReply)(nil),
-	(*IndirectProbe)(nil), (*IndirectAck)(nil),
-	(*Refresh)(nil), (*RefreshReply)(nil), (*Listing)(nil), (*Wanted)(nil), (*Deposit)(nil), (*Placed)(nil),
-	(*Offer)(nil), (*Receipt)(nil), (*Slice)(nil),
-}
-
 func (*Hello) Kind() Kind         { return KindHello }
 func (*Beacon) Kind() Kind        { return KindBeacon }
 func (*BeaconAck) Kind() Kind     { return KindBeaconAck }
@@ -87,65 +78,52 @@ func (*Slice) Kind() Kind         { return KindSlice }
 
 // New returns an empty message of kind k, or nil if there is no such kind.
 func New(k Kind) Message {
-	switch k {
-	case KindHello:
-		return new(Hello)
-	case KindBeacon:
-		return new(Beacon)
-	case KindBeaconAck:
-		return new(BeaconAck)
-	case KindUnlink:
-		return new(Unlink)
-	case KindLeave:
-		return new(Leave)
-	case KindLeafSet:
-		return new(LeafSet)
-	case KindRow:
-		return new(Row)
-	case KindRecordRequest:
-		return new(RecordRequest)
-	case KindRecords:
-		return new(Records)
-	case KindRouted:
-		return new(Routed)
-	case KindAck:
-		return new(Ack)
-	case KindMulticast:
-		return new(Multicast)
-	case KindMulticastAck:
-		return new(MulticastAck)
-	case KindInserted:
-		return new(Inserted)
-	case KindStrangers:
-		return new(Strangers)
-	case KindWitness:
-		return new(Witness)
-	case KindWitnessReply:
-		return new(WitnessReply)
-	case KindIndirectProbe:
-		return new(IndirectProbe)
-	case KindIndirectAck:
-		return new(IndirectAck)
-	case KindRefresh:
-		return new(Refresh)
-	case KindRefreshReply:
-		return new(RefreshReply)
-	case KindListing:
-		return new(Listing)
-	case KindWanted:
-		return new(Wanted)
-	case KindDeposit:
-		return new(Deposit)
-	case KindPlaced:
-		return new(Placed)
-	case KindOffer:
-		return new(Offer)
-	case KindReceipt:
-		return new(Receipt)
-	case KindSlice:
-		return new(Slice)
+	if k < KindHello || k >= kindEnd {
+		return nil
 	}
-	return nil
+	return kinds[k].empty()
+}
+
+// kinds holds the name and the constructor of each kind.
+var kinds = [kindEnd]struct {
+	name  string
+	empty func() Message
+}{
+	KindHello:         {"hello", empty[Hello]},
+	KindBeacon:        {"beacon", empty[Beacon]},
+	KindBeaconAck:     {"beacon-ack", empty[BeaconAck]},
+	KindUnlink:        {"unlink", empty[Unlink]},
+	KindLeave:         {"leave", empty[Leave]},
+	KindLeafSet:       {"leaf-set", empty[LeafSet]},
+	KindRow:           {"row", empty[Row]},
+	KindRecordRequest: {"record-request", empty[RecordRequest]},
+	KindRecords:       {"records", empty[Records]},
+	KindRouted:        {"routed", empty[Routed]},
+	KindAck:           {"ack", empty[Ack]},
+	KindMulticast:     {"multicast", empty[Multicast]},
+	KindMulticastAck:  {"multicast-ack", empty[MulticastAck]},
+	KindInserted:      {"inserted", empty[Inserted]},
+	KindStrangers:     {"strangers", empty[Strangers]},
+	KindWitness:       {"witness", empty[Witness]},
+	KindWitnessReply:  {"witness-reply", empty[WitnessReply]},
+	KindIndirectProbe: {"indirect-probe", empty[IndirectProbe]},
+	KindIndirectAck:   {"indirect-ack", empty[IndirectAck]},
+	KindRefresh:       {"refresh", empty[Refresh]},
+	KindRefreshReply:  {"refresh-reply", empty[RefreshReply]},
+	KindListing:       {"listing", empty[Listing]},
+	KindWanted:        {"wanted", empty[Wanted]},
+	KindDeposit:       {"deposit", empty[Deposit]},
+	KindPlaced:        {"placed", empty[Placed]},
+	KindOffer:         {"offer", empty[Offer]},
+	KindReceipt:       {"receipt", empty[Receipt]},
+	KindSlice:         {"slice", empty[Slice]},
+}
+
+func empty[T any, M interface {
+	*T
+	Message
+}]() Message {
+	return M(new(T))
 }
 
 // Kinds returns all message kinds in order.
@@ -157,23 +135,12 @@ func Kinds() []Kind {
 	return all
 }
 
-var kindNames = [...]string{
-	KindHello: "hello", KindBeacon: "beacon", KindBeaconAck: "beacon-ack", KindUnlink: "unlink", KindLeave: "leave",
-	KindLeafSet: "leaf-set", KindRow: "row", KindRecordRequest: "record-request", KindRecords: "records",
-	KindRouted: "routed", KindAck: "ack",
-	KindMulticast: "multicast", KindMulticastAck: "multicast-ack", KindInserted: "inserted",
-	KindStrangers: "strangers", KindWitness: "witness", KindWitnessReply: "witness-reply",
-	KindIndirectProbe: "indirect-probe", KindIndirectAck: "indirect-ack",
-	KindRefresh: "refresh", KindRefreshReply: "refresh-reply", KindListing: "listing", KindWanted: "wanted",
-	KindDeposit: "deposit", KindPlaced: "placed", KindOffer: "offer", KindReceipt: "receipt", KindSlice: "slice",
-}
-
 // String returns the name of the kind, as used in traces and counters.
 func (k Kind) String() string {
 	if k < KindHello || k >= kindEnd {
 		return "unknown"
 	}
-	return kindNames[k]
+	return kinds[k].name
 }
 
 // Maintenance reports whether messages of this kind serve only table maintenance. A full queue

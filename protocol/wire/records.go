@@ -156,7 +156,11 @@ func Signed(m Message) ([]*SignedRecord, error) {
 		}
 		return records, nil
 	case *Multicast:
-		return signedInMulticast(m), nil
+		// The signature of an application's multicast is verified on delivery, like that of any
+		// application message.
+		if m.Insertion != nil {
+			return []*SignedRecord{m.Insertion.Record}, nil
+		}
 	case *Routed:
 		return signedInBody(m)
 	}
@@ -175,16 +179,6 @@ func signedInDeposit(m *Deposit) []*SignedRecord {
 		records = append(records, p.Header)
 	}
 	return records
-}
-
-// signedInMulticast returns the joining node's record if m announces a join, and nil otherwise. The
-// signature of an application's multicast is verified later, on delivery, like that of any
-// application message.
-func signedInMulticast(m *Multicast) []*SignedRecord {
-	if m.Insertion == nil {
-		return nil
-	}
-	return []*SignedRecord{m.Insertion.Record}
 }
 
 func signedInBody(m *Routed) ([]*SignedRecord, error) {
