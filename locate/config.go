@@ -9,6 +9,15 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
+const (
+	gatherTime   = 70 * time.Millisecond   // time to wait for nearer servers after the first reply
+	maxMeasured  = 3                       // number of found servers whose RTT is probed
+	maxSilence   = 6 * time.Second         // a neighbor not heard from for this long is probed
+	probeTimeout = time.Second             // timeout of a probe or iterative query
+	retryTimeout = 1500 * time.Millisecond // timeout before a root is queried again
+	giveUpTime   = 10 * time.Second        // timeout of a lookup that has no deadline
+)
+
 // Config configures a Locator. Zero durations and counts select the defaults.
 type Config struct {
 	Space   idspace.Space // required
@@ -18,14 +27,8 @@ type Config struct {
 	Roots int // number of roots per object; must match publish.Config; default 4
 	Acks  int // roots that must confirm a publish, as in publish.Config; default 3, at most Roots
 
-	Gather  time.Duration // time to wait for nearer servers after the first reply; default 70 ms
-	Measure int           // number of found servers whose RTT is probed; default 3
-	Silence time.Duration // a neighbor not heard from for this long is probed; default 6 s
-	Probe   time.Duration // timeout of a probe or iterative query; default 1 s
-	Retry   time.Duration // timeout before a root is queried again; default 1.5 s
-	Tries   int           // queries per root before the lookup proceeds without it; default 3
-	GiveUp  time.Duration // timeout of a lookup that has no deadline; default 10 s
-	Asks    int           // maximum number of concurrent lookups; default 1024
+	Tries int // queries per root before the lookup proceeds without it; default 3
+	Asks  int // maximum number of concurrent lookups; default 1024
 
 	Trusting bool // assume that no member is malicious, and run no iterative lookups
 }
@@ -61,13 +64,7 @@ func (c Config) withDefaults() Config {
 
 func (c *Config) settings() []defaults.Setting {
 	return []defaults.Setting{
-		defaults.Of("Gather", &c.Gather, 70*time.Millisecond),
-		defaults.Of("Measure", &c.Measure, 3),
-		defaults.Of("Silence", &c.Silence, 6*time.Second),
-		defaults.Of("Probe", &c.Probe, time.Second),
-		defaults.Of("Retry", &c.Retry, 1500*time.Millisecond),
 		defaults.Of("Tries", &c.Tries, 3),
-		defaults.Of("GiveUp", &c.GiveUp, 10*time.Second),
 		defaults.Of("Asks", &c.Asks, 1024),
 	}
 }

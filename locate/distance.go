@@ -28,14 +28,6 @@ type offer struct {
 	match int // number of leading zone labels shared with the requested zone
 }
 
-// deadRank is a sort key that puts servers reported dead by a neighbor last.
-func deadRank(o offer) int {
-	if o.Server.ReportedDead() {
-		return 1
-	}
-	return 0
-}
-
 // serverCoord returns the network coordinates of p's server. It prefers coordinates received
 // directly from a neighbor, which are newer than those stored with the pointer.
 func (rs *responder) serverCoord(p *pointers.Pointer) wire.Coord {

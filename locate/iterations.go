@@ -41,7 +41,7 @@ func (its *iterations) start(cfg iterativeConfig) *iterativeLookup {
 // startTask registers an audit or a neighbor search, and returns a request with a new call number
 // and the default deadline. onDeadline is called at that deadline, unless endTask is called first.
 func (its *iterations) startTask(e env.Env, onDeadline func(env.Env)) *env.LocateRequest {
-	request := &env.LocateRequest{Call: env.Call(e.Rand().Uint64()), Deadline: e.Now().Add(its.cfg.GiveUp)}
+	request := &env.LocateRequest{Call: env.Call(e.Rand().Uint64()), Deadline: e.Now().Add(giveUpTime)}
 	its.tasks[request.Call] = onDeadline
 	setTimer(e, timerDeadline, request.Call, request.Deadline)
 	return request

@@ -2,7 +2,6 @@ package locate
 
 import (
 	"slices"
-	"time"
 
 	"github.com/tapestry-dolr/tapestry/locate/vicinity"
 	"github.com/tapestry-dolr/tapestry/neighbormap/links"
@@ -58,7 +57,7 @@ func (s *siteState) noteResponder(path []idspace.ID) {
 // know only the distant servers whose paths happen to cross it. Further messages will follow this
 // one, so its lookup waits for a reply from outside, for as long as a clearly nearer server would
 // take to respond.
-func (a *lookup) earliestChoice(gather time.Duration) mono.Time {
+func (a *lookup) earliestChoice() mono.Time {
 	if !a.ForMessage || (a.deferring && !a.awaitsHolder) || a.site.node.IsZero() || a.site.heardOutside {
 		return a.started
 	}
@@ -66,5 +65,5 @@ func (a *lookup) earliestChoice(gather time.Duration) mono.Time {
 	if rtt <= routing.Circles[0] {
 		return a.started
 	}
-	return a.started.Add(min(rtt*2/3, gather, a.Deadline.Sub(a.started)/4))
+	return a.started.Add(min(rtt*2/3, gatherTime, a.Deadline.Sub(a.started)/4))
 }

@@ -46,8 +46,8 @@ func (p *prober) measure(e env.Env, a *lookup) {
 	}
 	a.phase = measuring
 	stopTimer(e, timerReplies, a.Call)
-	a.probes.neighbors, a.probes.others = p.cfg.Measure, p.cfg.Measure
-	p.limitProbes(e, a, p.cfg.Probe)
+	a.probes.neighbors, a.probes.others = maxMeasured, maxMeasured
+	p.limitProbes(e, a, probeTimeout)
 	p.advance(e, a)
 }
 
@@ -65,7 +65,7 @@ func (p *prober) advance(e env.Env, a *lookup) {
 		return
 	}
 	if len(probe) > 0 {
-		p.limitProbes(e, a, p.cfg.Probe)
+		p.limitProbes(e, a, probeTimeout)
 	}
 	for _, r := range probe {
 		p.probe(e, a, r)
@@ -100,19 +100,19 @@ func (r *replica) needsProbe() bool {
 }
 
 // fillKnownRTT copies the RTT of the link to r's server into r, if there is a link. If the server
-// has not been heard from for Config.Silence, it may be dead. The RTT is then not marked as
+// has not been heard from for maxSilence, it may be dead. The RTT is then not marked as
 // measured, so that the server may still be probed.
 func (p *prober) fillKnownRTT(e env.Env, r *replica) {
 	if r.Server == p.cfg.Self {
 		r.RTT, r.Measured = 0, true
 	} else if rtt, ok := p.links.RTT(r.Server); ok && !r.verified && !r.unreachable {
 		heard, healthy := p.links.Heard(r.Server)
-		r.RTT, r.Measured, r.isNeighbor, r.linked = rtt, healthy && e.Now().Sub(heard) < p.cfg.Silence, true, healthy
+		r.RTT, r.Measured, r.isNeighbor, r.linked = rtt, healthy && e.Now().Sub(heard) < maxSilence, true, healthy
 	}
 }
 
 // selectProbes chooses the replicas whose RTT to probe, lowest estimated RTT first. It takes up to
-// Config.Measure neighbors and up to Config.Measure other servers. It skips a replica if another
+// maxMeasured neighbors and up to maxMeasured other servers. It skips a replica if another
 // one, with an equal or better zone match, is already measured and clearly nearer.
 //
 // It marks them all as probing, so that one that ends synchronously does not conclude the lookup.
@@ -215,8 +215,8 @@ func (p *prober) forget(e env.Env, a *lookup) {
 			stale = append(stale, r)
 		}
 	}
-	for i, r := range stale[:min(len(stale), p.cfg.Measure)] {
-		if i == p.cfg.Measure-1 { // Any of the others gets the last turn, since it may only seem to be far.
+	for i, r := range stale[:min(len(stale), maxMeasured)] {
+		if i == maxMeasured-1 { // Any of the others gets the last turn, since it may only seem to be far.
 			r = stale[i+int(uint64(a.Call)%uint64(len(stale)-i))]
 		}
 		e.Post(&env.Ranked{Peer: r.Server})
@@ -247,7 +247,7 @@ func (p *prober) streamLocal(e env.Env, a *lookup) {
 		if r.Measured {
 			r.streamed = true
 			local = append(local, r.Replica)
-		} else if a.phase == gathering && r.needsProbe() && !p.isKnownUnreachable(r) && len(a.probes.servers) < p.cfg.Measure {
+		} else if a.phase == gathering && r.needsProbe() && !p.isKnownUnreachable(r) && len(a.probes.servers) < maxMeasured {
 			p.probe(e, a, r)
 		}
 	}

@@ -24,7 +24,7 @@ const overdueRTTs = firstContactRTTs + 2
 // however far r is said to be.
 func (p *prober) overdueAt(a *lookup, r *replica) mono.Time {
 	smoothed, _ := p.view.SmoothedRTT(r.Server)
-	return r.probedAt.Add(min(p.cfg.Gather+overdueRTTs*max(r.RTT, smoothed), p.cfg.Probe*3/4, a.Deadline.Sub(r.probedAt)/2))
+	return r.probedAt.Add(min(gatherTime+overdueRTTs*max(r.RTT, smoothed), probeTimeout*3/4, a.Deadline.Sub(r.probedAt)/2))
 }
 
 // mayPutOff reports whether r is not worth a dial yet, because a clearly better server has

@@ -20,10 +20,9 @@ type death struct {
 
 // deaths remembers the neighbors that have just died.
 type deaths struct {
-	cfg   *Config
 	links Links
 
-	dead []death // within Config.GiveUp, oldest first; at most maxDead
+	dead []death // within giveUpTime, oldest first; at most maxDead
 }
 
 // onDown records a neighbor that was declared dead, so that lookups do not wait for it.
@@ -31,7 +30,7 @@ func (ds *deaths) onDown(e env.Env, d *env.Down) {
 	if d.Why != env.Dead {
 		return
 	}
-	for len(ds.dead) == maxDead || (len(ds.dead) > 0 && e.Now().Sub(ds.dead[0].at) >= ds.cfg.GiveUp) {
+	for len(ds.dead) == maxDead || (len(ds.dead) > 0 && e.Now().Sub(ds.dead[0].at) >= giveUpTime) {
 		ds.dead = ds.dead[1:]
 	}
 	ds.dead = append(ds.dead, death{d.Peer, e.Now()})
@@ -44,9 +43,9 @@ func (ds *deaths) hasFailed(id idspace.ID, now mono.Time) bool {
 		_, responds := ds.links.Heard(id)
 		return !responds
 	}
-	return slices.ContainsFunc(ds.dead, func(d death) bool { return d.id == id && now.Sub(d.at) < ds.cfg.GiveUp })
+	return slices.ContainsFunc(ds.dead, func(d death) bool { return d.id == id && now.Sub(d.at) < giveUpTime })
 }
 
 func (ds *deaths) hasRecent(now mono.Time) bool {
-	return len(ds.dead) > 0 && now.Sub(ds.dead[len(ds.dead)-1].at) < ds.cfg.GiveUp
+	return len(ds.dead) > 0 && now.Sub(ds.dead[len(ds.dead)-1].at) < giveUpTime
 }

@@ -84,7 +84,7 @@ func ascends(after idspace.ID, ids []idspace.ID) bool {
 }
 
 // requestPages requests the next page of each unfinished list. Many callers stop after the first
-// servers, so paging begins only when all salts have a reply, or after Config.Gather. The lookup
+// servers, so paging begins only when all salts have a reply, or after gatherTime. The lookup
 // may have finished when requestPages returns.
 func (ls *lookups) requestPages(e env.Env, a *lookup) {
 	if a.phase == finished || a.lists(listPending) == 0 {
@@ -92,7 +92,7 @@ func (ls *lookups) requestPages(e env.Env, a *lookup) {
 	}
 	if !a.Fresh && a.lists(listUnseen) > 0 {
 		if a.pagingAt == 0 {
-			a.pagingAt = e.Now().Add(ls.cfg.Gather)
+			a.pagingAt = e.Now().Add(gatherTime)
 			setTimer(e, timerPage, a.Call, a.pagingAt)
 		}
 		if e.Now() < a.pagingAt {

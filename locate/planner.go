@@ -33,7 +33,7 @@ func (pl planner) observe(e env.Env, a *lookup, stored []offer) *surroundings {
 		return s
 	}
 	s.settled = pl.doubts.ofNode(e) == absence.None && !pl.deaths.hasRecent(e.Now())
-	s.hurried = a.Deadline.Sub(e.Now()) <= pl.cfg.Retry
+	s.hurried = a.Deadline.Sub(e.Now()) <= retryTimeout
 	s.compact = pl.view.AllWithin(links.CompactRTT)
 	s.wide = !s.compact && !pl.view.MostWithin(links.CompactRTT)
 	s.reachesRoots = true

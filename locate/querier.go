@@ -15,7 +15,6 @@ const minQueryTimeout = 100 * time.Millisecond
 // A querier builds queries, and routes them.
 type querier struct {
 	Router
-	cfg   *Config
 	links Links
 }
 
@@ -37,7 +36,7 @@ func (qr querier) newQuery(e env.Env, req *env.LocateRequest, call env.Call, key
 func (qr querier) queryLimit(req *env.LocateRequest) int {
 	n := req.Limit
 	if req.Goal != env.GoalFirst {
-		n = max(n, qr.cfg.Measure)
+		n = max(n, maxMeasured)
 	}
 	return min(n+len(req.Without), wire.MaxFound)
 }

@@ -22,7 +22,7 @@ func (ls *lookups) startLookup(e env.Env, m *env.LocateRequest) *lookup {
 		return nil
 	}
 	if a.Deadline == 0 {
-		a.Deadline = e.Now().Add(ls.cfg.GiveUp)
+		a.Deadline = e.Now().Add(giveUpTime)
 	}
 	a.roots = make([]rootState, ls.cfg.Roots)
 	for i := range a.roots {
@@ -62,7 +62,7 @@ func (ls *lookups) openRootQuery(e env.Env, a *lookup, salt int) (env.Call, *wir
 	}
 	at.calls = append(at.calls, call)
 	q := query{lookup: a, salt: salt}
-	setTimer(e, timerRetry, call, e.Now().Add(ls.cfg.Retry))
+	setTimer(e, timerRetry, call, e.Now().Add(retryTimeout))
 	m := &wire.Locate{Salt: uint32(salt), Fresh: a.Fresh || at.rootOnly, All: a.Goal.IsPaged()}
 	if at.list.state == listRequested {
 		m.After = at.list.after[:]

@@ -7,7 +7,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
-	"github.com/tapestry-dolr/tapestry/publish/pointers"
 	"github.com/tapestry-dolr/tapestry/routing"
 	"github.com/tapestry-dolr/tapestry/surrogate/absence"
 )
@@ -18,14 +17,14 @@ import (
 // testify completes a witness's reply. It leaves out the salts whose referrals do not fit. It
 // returns false if the reply has to wait for a hole check.
 func (rs *responder) testify(e env.Env, r *wire.Routed, m *wire.Locate, reply *wire.LocateReply, empty bool) bool {
-	object := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
+	object := objectOf(m)
 	pending := false
 	for i := range rs.cfg.Roots {
 		salt := int((uint64(m.Salt) + uint64(i)) % uint64(rs.cfg.Roots))
 		if m.Salts&(1<<salt) == 0 {
 			continue
 		}
-		key := rs.cfg.Space.Salted(object.GUID, salt, rs.cfg.Roots)
+		key := rs.cfg.saltedKey(object.GUID, salt)
 		all := rs.referrals(env.Call(r.Call), key, m, reply.Nearest)
 		if len(all) > wire.MaxNearest {
 			continue
@@ -67,7 +66,7 @@ func (rs *responder) postpone(e env.Env, r *wire.Routed) bool {
 		e.SetTimer(env.TimerKey{Machine: env.Locate, What: timerPostponed}, postponement)
 	}
 	r = r.Copy()
-	r.DeadlineMs = min(r.DeadlineMs-pause, uint32(rs.cfg.GiveUp.Milliseconds()))
+	r.DeadlineMs = min(r.DeadlineMs-pause, uint32(giveUpTime.Milliseconds()))
 	rs.postponed = append(rs.postponed, r)
 	return true
 }

@@ -27,9 +27,9 @@ func (p *prober) onProbeFailed(e env.Env, a *lookup, r *replica, by idspace.ID) 
 		return
 	}
 	if a.phase == measuring {
-		timeout := p.cfg.Probe
+		timeout := probeTimeout
 		if slices.ContainsFunc(a.found, func(o *replica) bool { return o.Measured }) {
-			timeout = min(timeout, p.cfg.Gather+2*p.times.remote) // A better server is waiting.
+			timeout = min(timeout, gatherTime+2*p.times.remote) // A better server is waiting.
 		}
 		p.limitProbes(e, a, timeout)
 	}
@@ -60,7 +60,7 @@ func (p *prober) probeThroughOverlay(e env.Env, a *lookup, r *replica) {
 	call := env.Call(e.Rand().Uint64())
 	a.probes.calls = append(a.probes.calls, call)
 	p.routed[call] = routedProbe{a, r}
-	request := &env.LocateRequest{GUID: a.GUID, App: a.App, Goal: env.GoalFirst, Limit: 1, Deadline: e.Now().Add(p.cfg.Probe)}
+	request := &env.LocateRequest{GUID: a.GUID, App: a.App, Goal: env.GoalFirst, Limit: 1, Deadline: e.Now().Add(probeTimeout)}
 	p.router.Route(e, p.router.newQuery(e, request, call, r.Server, &wire.Locate{Fresh: true}))
 }
 

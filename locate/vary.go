@@ -45,7 +45,7 @@ func sortBlurred[T any](e env.Env, servers []T, rtt func(T) time.Duration, class
 func (by requester) take(e env.Env, offers []offer, limit int) []offer {
 	if by.wantsVariety && len(offers) > limit {
 		vary(e, offers, limit, by.spent, func(o offer) time.Duration { return o.rtt }, func(a, b offer) int {
-			return cmp.Or(cmp.Compare(deadRank(a), deadRank(b)), cmp.Compare(b.match, a.match))
+			return cmp.Or(falseFirst(a.Server.ReportedDead(), b.Server.ReportedDead()), cmp.Compare(b.match, a.match))
 		})
 	}
 	return offers[:min(len(offers), limit)]

@@ -71,8 +71,7 @@ func (it *iterativeLookup) widen(e env.Env, call env.Call, q *iterativeQuery, m 
 func (q iterativeQuery) dial(e env.Env, call env.Call) {
 	it := q.lookup
 	it.routeFailed = true
-	delete(it.owner.queries, call)
-	stopTimer(e, timerStep, call)
+	it.endQuery(e, call)
 	for _, k := range q.keys {
 		k.forget(q.to)
 	}
@@ -83,8 +82,7 @@ func (q iterativeQuery) dial(e env.Env, call env.Call) {
 // roots, so it neither votes nor casts doubt.
 func (q iterativeQuery) onOutside(e env.Env, call env.Call) {
 	it := q.lookup
-	delete(it.owner.queries, call)
-	stopTimer(e, timerStep, call)
+	it.endQuery(e, call)
 	for _, k := range q.keys {
 		k.contacts[q.to].outside = true
 	}

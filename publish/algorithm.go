@@ -141,13 +141,13 @@ func (p *Publisher) OnReply(e env.Env, r *wire.Routed) {
 	p.publications.evaluate(e, a.pub)
 }
 
-// onTimer publishes the objects that are due again (step 5), at most Config.Portion per call.
+// onTimer publishes the objects that are due again (step 5), at most portionSize per call.
 func (rp *republisher) onTimer(e env.Env) {
 	if rp.departure.isLeaving() {
 		return
 	}
 	delay := chunkInterval
-	for range rp.portion {
+	for range portionSize {
 		b := rp.served.Next()
 		if b == nil || e.Now().Before(b.RenewAt()) {
 			break

@@ -11,6 +11,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
 
+const (
+	retryTimeout = 1500 * time.Millisecond // timeout before an unacknowledged request is resent
+	giveUpTime   = 10 * time.Second        // timeout of a publication without a caller's deadline
+	leaveTimeout = 2 * time.Second         // maximum wait for the roots during a graceful leave
+	portionSize  = 256                     // objects republished or withdrawn per event loop step
+)
+
 // Config configures a Publisher. Zero durations and counts select the defaults.
 type Config struct {
 	Space      idspace.Space // required
@@ -30,13 +37,9 @@ type Config struct {
 
 	Period   time.Duration // mean interval at which an object is republished; default 30 min
 	TTL      time.Duration // lifetime of a signed record, in whole seconds; default 1 h
-	Retry    time.Duration // timeout before an unacknowledged request is resent; default 1.5 s
-	GiveUp   time.Duration // timeout of a publication without a caller's deadline; default 10 s
-	Leave    time.Duration // maximum wait for the roots during a graceful leave; default 2 s
 	Trusting bool          // assume that no member is malicious, and run no placement audits
 
-	Portion int // objects republished or withdrawn per event loop step; default 256
-	Window  int // publications in flight at which republishing pauses; default 256
+	Window int // publications in flight at which republishing pauses; default 256
 }
 
 // Validate returns an error that names the first invalid field.
@@ -74,10 +77,6 @@ func (c *Config) settings() []defaults.Setting {
 	return []defaults.Setting{
 		defaults.Of("Period", &c.Period, 30*time.Minute),
 		defaults.Of("TTL", &c.TTL, time.Hour),
-		defaults.Of("Retry", &c.Retry, 1500*time.Millisecond),
-		defaults.Of("GiveUp", &c.GiveUp, 10*time.Second),
-		defaults.Of("Leave", &c.Leave, 2*time.Second),
-		defaults.Of("Portion", &c.Portion, 256),
 		defaults.Of("Window", &c.Window, 256),
 	}
 }

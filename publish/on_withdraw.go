@@ -11,7 +11,7 @@ import (
 )
 
 // OnWithdraw withdraws all objects because this node is leaving (JSAC §III-C.2). It posts
-// env.Withdrawn when all roots have acknowledged, or after Config.Leave. It waits for all roots
+// env.Withdrawn when all roots have acknowledged, or after leaveTimeout. It waits for all roots
 // rather than a quorum, because this node will not be there to retry the others.
 func (p *Publisher) OnWithdraw(e env.Env) {
 	if p.departure.isLeaving() {
@@ -22,7 +22,7 @@ func (p *Publisher) OnWithdraw(e env.Env) {
 	if runs := p.runs.withdraw(e, func(string) bool { return false }, env.NotJoined); len(runs) > 0 {
 		pub := &publication{leave: p.departure.leaving}
 		p.departure.leaving.open++
-		p.runWaits.add(e, runs, e.Now().Add(p.cfg.Leave), func(e env.Env) { p.departure.countWithdrawn(e, pub) })
+		p.runWaits.add(e, runs, e.Now().Add(leaveTimeout), func(e env.Env) { p.departure.countWithdrawn(e, pub) })
 	}
 	for _, w := range p.publications.batchWaiters() {
 		p.publications.end(e, w, env.NotJoined)
@@ -35,7 +35,7 @@ func (p *Publisher) OnWithdraw(e env.Env) {
 		p.departure.leaving.keys = append(p.departure.leaving.keys, o.Key())
 	}
 	slices.SortStableFunc(p.departure.leaving.keys, func(a, b pointers.Key) int { return cmp.Compare(a.App, b.App) })
-	p.timers.arm(e, timerLeaveDeadline, e.Now().Add(p.cfg.Leave))
+	p.timers.arm(e, timerLeaveDeadline, e.Now().Add(leaveTimeout))
 	p.withdrawNextChunk(e)
 }
 
@@ -46,7 +46,7 @@ func (p *Publisher) withdrawNextChunk(e env.Env) {
 		return
 	}
 	if !p.withdrawBatch(e, f) {
-		chunk := f.keys[:min(len(f.keys), p.cfg.Portion)]
+		chunk := f.keys[:min(len(f.keys), portionSize)]
 		f.keys = f.keys[len(chunk):]
 		f.open += len(chunk)
 		for _, key := range chunk {
@@ -88,6 +88,6 @@ func (p *Publisher) withdrawBatch(e env.Env, f *leaveState) bool {
 	for _, guid := range guids {
 		p.Served.Remove(pub.key(guid))
 	}
-	p.publications.beginBatch(e, pub, part, e.Now().Add(p.cfg.Leave))
+	p.publications.beginBatch(e, pub, part, e.Now().Add(leaveTimeout))
 	return true
 }

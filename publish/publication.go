@@ -2,7 +2,6 @@ package publish
 
 import (
 	"slices"
-	"time"
 
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
@@ -16,7 +15,6 @@ type publications struct {
 	generation uint64
 	roots      int
 	acks       int
-	giveUp     time.Duration
 	router     Router
 	placement  Placement
 	store      *pointers.Store
@@ -215,7 +213,7 @@ func (ps *publications) rollBack(e env.Env, pub *publication, why env.Status) {
 // withdrawFailed sends tombstones for objects that a failed publish has left unserved.
 func (ps *publications) withdrawFailed(e env.Env, app string, failed []idspace.ID) {
 	if len(failed) >= minBatch {
-		ps.beginBatch(e, &publication{app: app, objects: failed, withdrawn: true}, ps.build(failed), e.Now().Add(ps.giveUp))
+		ps.beginBatch(e, &publication{app: app, objects: failed, withdrawn: true}, ps.build(failed), e.Now().Add(giveUpTime))
 		return
 	}
 	for _, guid := range failed {

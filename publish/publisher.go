@@ -83,7 +83,7 @@ func New(cfg Config, deps Deps) *Publisher {
 
 // buildBaseParts builds the parts that begin no publications, each from earlier ones.
 func (p *Publisher) buildBaseParts(cfg Config) {
-	p.timers = &timers{giveUp: cfg.GiveUp}
+	p.timers = &timers{}
 	p.departure = &departure{
 		served: p.Served,
 		timers: p.timers,
@@ -94,7 +94,7 @@ func (p *Publisher) buildBaseParts(cfg Config) {
 		last:      pointers.Sequence{Generation: cfg.Generation},
 	}
 	p.samples = &samples{
-		space: cfg.Space, roots: cfg.Roots, trusting: cfg.Trusting, portion: cfg.Portion,
+		space: cfg.Space, roots: cfg.Roots, trusting: cfg.Trusting,
 		placement: p.Placement, served: p.Served,
 		timers: p.timers, departure: p.departure,
 	}
@@ -108,17 +108,15 @@ func (p *Publisher) buildBaseParts(cfg Config) {
 		router: p.Router, placement: p.Placement, store: p.Store,
 	}
 	p.requests = &requests{
-		self: cfg.Self, space: cfg.Space, roots: cfg.Roots, ttl: cfg.TTL, retry: cfg.Retry,
+		self: cfg.Self, space: cfg.Space, roots: cfg.Roots, ttl: cfg.TTL,
 		router: p.Router, placement: p.Placement, store: p.Store,
 		nodeRecord: cfg.Record, attempts: make(map[env.Call]attempt),
 	}
 	p.waiters = &waiters{
-		retry:  cfg.Retry,
 		timers: p.timers,
 		byCall: make(map[env.Call]*waiter),
 	}
 	p.runWaits = &runWaits{
-		retry:  cfg.Retry,
 		timers: p.timers,
 	}
 }
@@ -126,16 +124,14 @@ func (p *Publisher) buildBaseParts(cfg Config) {
 // buildPublishingParts builds the remaining parts, on top of the base parts.
 func (p *Publisher) buildPublishingParts(cfg Config) {
 	p.publications = &publications{
-		self: cfg.Self, space: cfg.Space, generation: cfg.Generation, roots: cfg.Roots,
-		acks: cfg.Acks, giveUp: cfg.GiveUp,
+		self: cfg.Self, space: cfg.Space, generation: cfg.Generation, roots: cfg.Roots, acks: cfg.Acks,
 		router: p.Router, placement: p.Placement, store: p.Store, served: p.Served,
 		timers: p.timers, departure: p.departure, signer: p.signer, samples: p.samples,
 		audits: p.audits, requests: p.requests, waiters: p.waiters, runWaits: p.runWaits,
 		singles: make(map[pointers.Key]*publication), batches: make(map[uint64]*publication),
 	}
 	p.republisher = &republisher{
-		period: cfg.Period, ttl: cfg.TTL, giveUp: cfg.GiveUp, portion: cfg.Portion,
-		window:    cfg.Window,
+		period: cfg.Period, ttl: cfg.TTL, window: cfg.Window,
 		placement: p.Placement, served: p.Served,
 		timers: p.timers, departure: p.departure, signer: p.signer, samples: p.samples,
 		publications: p.publications,

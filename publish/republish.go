@@ -20,8 +20,6 @@ import (
 type republisher struct {
 	period    time.Duration
 	ttl       time.Duration
-	giveUp    time.Duration
-	portion   int
 	window    int
 	placement Placement
 	served    *pointers.Served
@@ -70,7 +68,7 @@ func (rp *republisher) raiseGeneration(e env.Env, generation uint64) {
 		}
 	}
 	for _, b := range batches {
-		rp.schedule(e, b, randomDuration(e, rp.giveUp))
+		rp.schedule(e, b, randomDuration(e, giveUpTime))
 	}
 }
 
@@ -135,7 +133,7 @@ func (rp *republisher) rebuild(e env.Env, first *pointers.Batch) bool {
 	for _, o := range taken {
 		guids = append(guids, o.GUID)
 	}
-	b := rp.publications.beginBatch(e, &publication{app: app, objects: guids}, rp.publications.build(guids), e.Now().Add(rp.giveUp))
+	b := rp.publications.beginBatch(e, &publication{app: app, objects: guids}, rp.publications.build(guids), e.Now().Add(giveUpTime))
 	rp.schedule(e, b, in)
 	return true
 }

@@ -17,7 +17,6 @@ type requests struct {
 	space     idspace.Space
 	roots     int
 	ttl       time.Duration
-	retry     time.Duration
 	router    Router
 	placement Placement
 	store     *pointers.Store
@@ -56,7 +55,7 @@ func retryTimer(call env.Call) env.TimerKey {
 // awaitReply registers an attempt under call and starts its retry timer.
 func (rq *requests) awaitReply(e env.Env, call env.Call, a attempt) {
 	rq.attempts[call] = a
-	e.SetTimer(retryTimer(call), rq.retry<<min(max(a.tries-1, 0), maxRetryDoublings))
+	e.SetTimer(retryTimer(call), retryTimeout<<min(max(a.tries-1, 0), maxRetryDoublings))
 }
 
 // endAttempt unregisters an attempt and stops its retry timer.

@@ -2,7 +2,6 @@ package publish
 
 import (
 	"slices"
-	"time"
 
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
@@ -11,8 +10,6 @@ import (
 
 // runWaits holds the withdrawals that wait for the holders of runs.
 type runWaits struct {
-	retry time.Duration
-
 	timers *timers
 
 	pending []*runWait
@@ -26,10 +23,10 @@ type runWait struct {
 	done     func(env.Env)
 }
 
-// add calls done when the segments have settled, when none has for Config.Retry, or at the
+// add calls done when the segments have settled, when none has for retryTimeout, or at the
 // deadline. A holder that misses a withdrawal gets it later, or lets the run expire.
 func (rw *runWaits) add(e env.Env, segments []*pointers.Segment, deadline mono.Time, done func(env.Env)) {
-	rw.pending = append(rw.pending, &runWait{segments, e.Now().Add(rw.retry), deadline, done})
+	rw.pending = append(rw.pending, &runWait{segments, e.Now().Add(retryTimeout), deadline, done})
 	rw.timers.arm(e, timerRunCalls, e.Now())
 }
 
@@ -39,7 +36,7 @@ func (rw *runWaits) endSettled(e env.Env) {
 		before := len(w.segments)
 		w.segments = slices.DeleteFunc(w.segments, settled)
 		if len(w.segments) < before {
-			w.until = e.Now().Add(rw.retry)
+			w.until = e.Now().Add(retryTimeout)
 		}
 		if at := min(w.until, w.deadline); len(w.segments) > 0 && at > e.Now() {
 			rw.timers.arm(e, timerRunCalls, at)

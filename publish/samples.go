@@ -37,7 +37,6 @@ type samples struct {
 	space     idspace.Space
 	roots     int
 	trusting  bool
-	portion   int
 	placement Placement
 	served    *pointers.Served
 
@@ -101,7 +100,7 @@ func (ss *samples) onTimer(e env.Env) {
 	if ss.departure.isLeavingOrGone() {
 		ss.samplings = nil
 	}
-	for range ss.portion {
+	for range portionSize {
 		if len(ss.samplings) == 0 || ss.samplings[0].due > e.Now() || ss.inFlight == maxSamplesInFlight {
 			break
 		}

@@ -50,7 +50,7 @@ func (ps *publications) register(e env.Env, key pointers.Key, pub *publication) 
 	ps.begin(pub)
 	ps.signer.signSingle(e, pub)
 	pub.roots = make([]rootState, ps.roots)
-	pub.until = e.Now().Add(ps.giveUp)
+	pub.until = e.Now().Add(giveUpTime)
 	for _, w := range pub.waiters {
 		w.pub = pub
 		pub.until = max(pub.until, w.deadline)

@@ -26,8 +26,6 @@ const (
 
 // timers sets the timers that the parts share.
 type timers struct {
-	giveUp time.Duration
-
 	armed [timerKinds]mono.Time // due time of each timer; 0 if not set
 }
 
@@ -56,7 +54,7 @@ func (ts *timers) fired(what uint8) {
 // deadline returns the deadline that a caller has asked for, or the default if that is zero.
 func (ts *timers) deadline(e env.Env, asked mono.Time) mono.Time {
 	if asked == 0 {
-		return e.Now().Add(ts.giveUp)
+		return e.Now().Add(giveUpTime)
 	}
 	return asked
 }

@@ -2,7 +2,6 @@ package publish
 
 import (
 	"slices"
-	"time"
 
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
@@ -10,8 +9,6 @@ import (
 
 // waiters holds the calls that wait for publications, and their deadlines.
 type waiters struct {
-	retry time.Duration
-
 	timers *timers
 
 	byCall map[env.Call]*waiter
@@ -36,7 +33,7 @@ func (w *waiter) setTimer(e env.Env) {
 	e.SetTimer(w.timer(), max(w.deadline.Sub(e.Now()), 0))
 }
 
-// add registers a waiter for call. A zero deadline means Config.GiveUp from now.
+// add registers a waiter for call. A zero deadline means giveUpTime from now.
 func (ws *waiters) add(e env.Env, call env.Call, deadline mono.Time) *waiter {
 	w := &waiter{call: call, deadline: ws.timers.deadline(e, deadline)}
 	ws.byCall[call] = w
@@ -52,10 +49,10 @@ func (ws *waiters) awaitBatch(e env.Env, pub *publication, call env.Call, deadli
 
 // shortenDeadlines is called when a withdrawal has reached its quorum. The callers keep waiting for
 // the remaining roots, because a lookup could still find the object there. This function limits
-// that wait to twice Config.Retry.
+// that wait to twice retryTimeout.
 func (ws *waiters) shortenDeadlines(e env.Env, pub *publication) {
 	for _, w := range pub.waiters {
-		if soon := e.Now().Add(2 * ws.retry); soon < w.deadline {
+		if soon := e.Now().Add(2 * retryTimeout); soon < w.deadline {
 			w.deadline = soon
 			w.setTimer(e)
 		}

@@ -6,6 +6,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/defaults"
 )
 
+const (
+	dialTimeout = 3 * time.Second         // timeout for the first hop of RouteVia, including the dial
+	settleDelay = 10 * time.Millisecond   // table changes within this delay share one retry
+	passTimeout = 1500 * time.Millisecond // maximum wait of a joining node for a forwarded request
+)
+
 // Config holds the limits and timeouts of a Router.
 type Config struct {
 	// Pending is the maximum number of envelopes that may wait in the router, for example for an
@@ -16,19 +22,11 @@ type Config struct {
 	// Calls is the maximum number of requests served by this node that are cached, with their replies,
 	// in order to answer duplicates. If zero, 8192.
 	Calls int
-	// Dial is the timeout for the first hop of RouteVia, including the dial. If zero, 3 s.
-	Dial time.Duration
 	// TTL is the timeout of a request whose caller has set no deadline. If zero, 10 s.
 	TTL time.Duration
 	// Park is the interval at which parked envelopes (those without a usable next hop) are retried. If
 	// zero, 200 ms.
 	Park time.Duration
-	// Settle is how long after a change of the routing tables the router retries the envelopes that
-	// had no usable next hop. Changes within this delay share one retry. If zero, 10 ms.
-	Settle time.Duration
-	// Pass is the longest time that a joining node waits for the reply to a request that it has
-	// forwarded to a member. The node does not become a member while it waits. If zero, 1.5 s.
-	Pass time.Duration
 	// Lossy indicates that links can lose messages even while both ends are up. If it is set, all
 	// replies are acknowledged.
 	Lossy bool
@@ -49,10 +47,7 @@ func (c *Config) settings() []defaults.Setting {
 	return []defaults.Setting{
 		defaults.Of("Pending", &c.Pending, 8192),
 		defaults.Of("Calls", &c.Calls, 8192),
-		defaults.Of("Dial", &c.Dial, 3*time.Second),
 		defaults.Of("TTL", &c.TTL, 10*time.Second),
 		defaults.Of("Park", &c.Park, 200*time.Millisecond),
-		defaults.Of("Settle", &c.Settle, 10*time.Millisecond),
-		defaults.Of("Pass", &c.Pass, 1500*time.Millisecond),
 	}
 }

@@ -128,7 +128,7 @@ func (j *joining) isProxied(call uint64) bool {
 // changes nothing at a root, and gets no reply if it returns to its sender.
 func (j *joining) trackProxied(e env.Env, m *wire.Routed) {
 	if m.BodyKind != wire.BodyKind_BODY_SELF_PROBE && len(j.proxied) < j.cfg.Pending {
-		j.proxied[m.Call] = min(j.cfg.deadline(e, m), e.Now().Add(j.cfg.Pass))
+		j.proxied[m.Call] = min(j.cfg.deadline(e, m), e.Now().Add(passTimeout))
 	}
 }
 
@@ -181,7 +181,7 @@ func (j *joining) viaProxy(m *wire.Routed) (out *wire.Routed, hop surrogate.Hop,
 		return m, hop, true
 	}
 	out = excluding(m, j.tables.Self)
-	if wait := uint32(j.cfg.Pass / time.Millisecond); m.BodyKind != wire.BodyKind_BODY_JOIN && (m.AwaitedMs == 0 || m.AwaitedMs > wait) {
+	if wait := uint32(passTimeout / time.Millisecond); m.BodyKind != wire.BodyKind_BODY_JOIN && (m.AwaitedMs == 0 || m.AwaitedMs > wait) {
 		out.AwaitedMs = wait
 	}
 	return out, j.proxy(out, nil), true

@@ -31,7 +31,7 @@ func (r *Router) RouteAround(e env.Env, m *wire.Routed, tried []idspace.ID) (fir
 func (r *Router) RouteVia(e env.Env, m *wire.Routed, first idspace.ID) {
 	r.initRequest(m)
 	hop := surrogate.Hop{To: first, Rule: wire.Rule_RULE_NONE}
-	dial := r.cfg.Dial
+	dial := dialTimeout
 	if _, linked := r.links.RTT(first); linked && m.BodyKind == wire.BodyKind_BODY_LOCATE && e.Conn(first).State == env.Open {
 		dial = 0 // A neighbor that hangs is then suspected before the next lookup chooses it.
 	}

@@ -46,10 +46,10 @@ func (r *Router) resend(e env.Env, t *transit) {
 
 // OnChanged handles a change of the routing tables. Envelopes that await an acknowledgement from a
 // removed neighbor are rerouted immediately. Envelopes that had no usable next hop are retried
-// after Config.Settle.
+// after settleDelay.
 func (r *Router) OnChanged(e env.Env, c *env.Changed) {
 	if len(r.parked.envelopes) > 0 {
-		r.parked.retryIn(e, r.cfg.Settle)
+		r.parked.retryIn(e, settleDelay)
 	}
 	for _, gone := range c.Removed {
 		r.resendPendingTo(e, gone)

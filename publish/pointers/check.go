@@ -125,7 +125,7 @@ func (s *Store) checkPointer(p *Pointer) error {
 
 func (t *serverTable) check() error {
 	for id, sv := range t.byRef { // unordered: any error may be returned
-		if prefix(sv.ID) != id || sv.unused() || sv.Record == nil {
+		if wire.ServerRefTo(sv.ID) != id || sv.unused() || sv.Record == nil {
 			return fmt.Errorf("pointers: server %s under %x with %d pointers", sv.ID.Short(), id, sv.held)
 		}
 		for name, h := range sv.headers { // unordered: any error may be returned

@@ -21,10 +21,8 @@ func newServerTable(self idspace.ID, q *quota) serverTable {
 	return serverTable{self: self, quota: q, byRef: make(map[wire.ServerRef]*Server)}
 }
 
-func prefix(id idspace.ID) wire.ServerRef { return wire.ServerRefTo(id) }
-
 // at returns the server that has the same short reference as id, or nil. Its ID may differ from id.
-func (t *serverTable) at(id idspace.ID) *Server { return t.byRef[prefix(id)] }
+func (t *serverTable) at(id idspace.ID) *Server { return t.byRef[wire.ServerRefTo(id)] }
 
 // updateRecord replaces the node record of sv. It keeps the old record if the new one is larger and
 // would take the store over its limits.
@@ -46,7 +44,7 @@ func (t *serverTable) updateRecord(sv *Server, signed *wire.SignedRecord, node *
 // add inserts sv into the table unless it is already there.
 func (t *serverTable) add(sv *Server) {
 	if t.at(sv.ID) == nil {
-		t.byRef[prefix(sv.ID)] = sv
+		t.byRef[wire.ServerRefTo(sv.ID)] = sv
 		t.quota.server(sv, 1)
 	}
 }
@@ -55,7 +53,7 @@ func (t *serverTable) add(sv *Server) {
 func (t *serverTable) deleteIfUnused(sv *Server) {
 	if sv.unused() && t.at(sv.ID) == sv {
 		t.quota.server(sv, -1)
-		delete(t.byRef, prefix(sv.ID))
+		delete(t.byRef, wire.ServerRefTo(sv.ID))
 	}
 }
 
