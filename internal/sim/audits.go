@@ -39,14 +39,14 @@ func (a *auditor) holes(m *member) {
 			if d == own || len(table.Slot(level, d)) > 0 {
 				continue
 			}
-			there := slices.DeleteFunc(slices.Clone(withDigit(space, nodes, level, d)), func(id idspace.ID) bool { return !a.inReach(m, id) })
+			there := slices.DeleteFunc(slices.Clone(withDigit(nodes, level, d)), func(id idspace.ID) bool { return !a.inReach(m, id) })
 			if len(there) > 0 {
 				slot := space.WithDigit(id, level, d)
 				a.found(finding{falseHole, m.host.Number(), slot}, involved{host: m, about: there},
 					fmt.Sprintf("slot %d/%x is empty, %s is there", level, d, there[0].Short()))
 			}
 		}
-		nodes = withDigit(space, nodes, level, own)
+		nodes = withDigit(nodes, level, own)
 	}
 }
 

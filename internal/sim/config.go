@@ -1,9 +1,12 @@
 package sim
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
+	"math"
+	"math/rand/v2"
 	"strconv"
 	"strings"
 	"time"
@@ -168,16 +171,7 @@ func (c *Config) Validate() error {
 			return fmt.Errorf("--%s %v: must not be negative", d.flag, d.value)
 		}
 	}
-	if err := c.validateShape(); err != nil {
-		return err
-	}
-	if err := c.validateRuns(); err != nil {
-		return err
-	}
-	if err := c.validateMoments(); err != nil {
-		return err
-	}
-	return c.validateNames()
+	return cmp.Or(c.validateShape(), c.validateRuns(), c.validateMoments(), c.validateNames())
 }
 
 // validateMoments rejects events that would start after the end of the run. An event may end after
@@ -311,15 +305,12 @@ type Spans []Span
 
 // Set reads FRACTION@T1-T2.
 func (s *Spans) Set(text string) error {
-	share, when, _ := strings.Cut(text, "@")
-	from, to, ok := strings.Cut(when, "-")
-	a, err := input.Duration(from)
-	b, err2 := input.Duration(to)
-	x, err3 := parseShare(share)
-	if !ok || errors.Join(err, err2, err3) != nil || a < 0 || b <= a {
+	share, from, to, ok := parseRange(text, "@")
+	x, err := parseShare(share)
+	if !ok || err != nil || from < 0 || to <= from {
 		return fmt.Errorf("%q: want FRACTION@T1-T2, such as 0.5@20s-40s", text)
 	}
-	*s = append(*s, Span{x, a, b})
+	*s = append(*s, Span{x, from, to})
 	return nil
 }
 
@@ -344,15 +335,12 @@ type Stall struct {
 
 // Set reads FRACTION:MIN-MAX.
 func (s *Stall) Set(text string) error {
-	share, span, _ := strings.Cut(text, ":")
-	low, high, ok := strings.Cut(span, "-")
-	a, err := input.Duration(low)
-	b, err2 := input.Duration(high)
-	x, err3 := parseShare(share)
-	if !ok || errors.Join(err, err2, err3) != nil || a <= 0 || b < a {
+	share, low, high, ok := parseRange(text, ":")
+	x, err := parseShare(share)
+	if !ok || err != nil || low <= 0 || high < low {
 		return fmt.Errorf("%q: want FRACTION:MIN-MAX, such as 0.05:1s-3s", text)
 	}
-	*s = Stall{x, a, b}
+	*s = Stall{x, low, high}
 	return nil
 }
 
@@ -373,4 +361,33 @@ func parseShare(text string) (float64, error) {
 		err = errors.New("want a share from 0 to 1")
 	}
 	return x, err
+}
+
+// parseRange parses a number, the separator, and two durations with a hyphen between them.
+func parseRange(text, separator string) (number string, from, to time.Duration, ok bool) {
+	number, rest, _ := strings.Cut(text, separator)
+	a, b, ok := strings.Cut(rest, "-")
+	from, err := input.Duration(a)
+	to, err2 := input.Duration(b)
+	return number, from, to, ok && err == nil && err2 == nil
+}
+
+// Draw returns the length of a stall, or of the pause before one.
+func (s Stall) Draw(rng *rand.Rand) time.Duration {
+	return s.Min + time.Duration(rng.Int64N(int64(s.Max-s.Min)+1))
+}
+
+// Sides draws the places that a partition cuts off.
+func (s Span) Sides(rng *rand.Rand, places int) func(place int) bool {
+	off := make([]bool, places)
+	for _, place := range rng.Perm(places)[:int(s.Share*float64(places))] {
+		off[place] = true
+	}
+	return func(place int) bool { return off[place] }
+}
+
+// SessionEnd draws the time until the first session of so many nodes ends.
+func (c *Config) SessionEnd(rng *rand.Rand, nodes int) time.Duration {
+	mean := float64(c.SessionMedian) / math.Ln2 / float64(nodes)
+	return time.Duration(rng.ExpFloat64() * mean)
 }

@@ -174,7 +174,7 @@ func (s *script) addNodes(count string) error {
 		if err != nil {
 			return err
 		}
-		s.people.join(m, s.joinCall())
+		s.people.join(m, s.newCall())
 		if err := s.world.Until(joinTimeout, 10*time.Millisecond, func() bool { return m.at >= 0 }); err != nil {
 			return err
 		}
@@ -197,7 +197,7 @@ func (s *script) addFresh(count string) error {
 		fresh, ids = append(fresh, m), append(ids, m.host.ID())
 	}
 	for _, m := range fresh {
-		m.joining = s.joinCall()
+		m.joining = s.newCall()
 		m.host.Request(&env.JoinRequest{Call: m.joining, Seeds: ids})
 	}
 	return s.world.Until(joinTimeout, 10*time.Millisecond, func() bool { return len(s.people.active) == n })

@@ -294,7 +294,7 @@ func TestFanoutDeliversOnceUnderLoss(t *testing.T) {
 			c.Loss, c.Stall = 0.2, Stall{0.25, time.Second, 3 * time.Second}
 			w := newCrowd(t, c)
 			w.loading = true
-			w.stalls()
+			w.onShare(c.Stall.Share, w.stall)
 			hosts := w.world.Hosts()
 			w.subscribe(hosts[:servers])
 			for i := range 3 {

@@ -208,9 +208,3 @@ func (a *auditor) absent(s *search) {
 	a.violation(finding{wrongAbsent, s.from.host.Number(), s.object.guid},
 		fmt.Sprintf("%s is called absent, %d servers are up", s.object.guid.Short(), len(s.object.living())))
 }
-
-func (r *run) absent(s *search) {
-	if r.audit != nil {
-		r.audit.absent(s)
-	}
-}

@@ -75,7 +75,7 @@ func (h *halves) grow(n int) (members []*member) {
 }
 
 func (h *halves) join(m *member, seeds []idspace.ID) {
-	m.joining = h.joinCall()
+	m.joining = h.newCall()
 	m.host.Request(&env.JoinRequest{Call: m.joining, Seeds: seeds})
 }
 

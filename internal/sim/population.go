@@ -181,7 +181,7 @@ func (p *population) seedsOf(m *member) (ids []idspace.ID) {
 }
 
 // root returns the active member with the smallest surrogate distance to key.
-func (p *population) root(key idspace.ID) idspace.ID { return rootOf(idspace.Hex, p.ring, key) }
+func (p *population) root(key idspace.ID) idspace.ID { return rootOf(p.ring, key) }
 
 // rootToStay returns the root among the active members that are not leaving.
 func (p *population) rootToStay(key idspace.ID) idspace.ID {
@@ -189,13 +189,7 @@ func (p *population) rootToStay(key idspace.ID) idspace.ID {
 	if h := p.world.Host(root); h == nil || !of(h).leaving {
 		return root
 	}
-	var staying []idspace.ID
-	for _, id := range p.ring {
-		if !of(p.world.Host(id)).leaving {
-			staying = append(staying, id)
-		}
-	}
-	return rootOf(idspace.Hex, staying, key)
+	return rootOf(p.stayingRing(), key)
 }
 
 // staying lists the active members that are not leaving.
@@ -208,11 +202,12 @@ func (p *population) staying() []*member {
 
 // rootOf is surrogate.Root for sorted IDs. At each level it narrows the IDs to those with the key's
 // digit or, if there are none, with the next higher digit that occurs.
-func rootOf(space idspace.Space, ring []idspace.ID, key idspace.ID) idspace.ID {
+func rootOf(ring []idspace.ID, key idspace.ID) idspace.ID {
+	space := idspace.Hex
 	for level := 0; len(ring) > 1; level++ {
 		for step := range space.Radix() {
 			d := (space.Digit(key, level) + idspace.Digit(step)) & idspace.Digit(space.Radix()-1)
-			if same := withDigit(space, ring, level, d); len(same) > 0 {
+			if same := withDigit(ring, level, d); len(same) > 0 {
 				ring = same
 				break
 			}
@@ -226,7 +221,8 @@ func rootOf(space idspace.Space, ring []idspace.ID, key idspace.ID) idspace.ID {
 
 // withDigit returns the IDs in the sorted ring that have digit d at the given level. All IDs must
 // share the digits before that level.
-func withDigit(space idspace.Space, ring []idspace.ID, level int, d idspace.Digit) []idspace.ID {
+func withDigit(ring []idspace.ID, level int, d idspace.Digit) []idspace.ID {
+	space := idspace.Hex
 	low := sort.Search(len(ring), func(i int) bool { return space.Digit(ring[i], level) >= d })
 	high := low + sort.Search(len(ring)-low, func(i int) bool { return space.Digit(ring[low+i], level) > d })
 	return ring[low:high]

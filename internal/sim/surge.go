@@ -5,8 +5,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
 // Surge multiplies the rate of lookups by Factor for some time.
@@ -20,15 +18,12 @@ type Surges []Surge
 
 // Set reads FACTOR@T1-T2.
 func (s *Surges) Set(text string) error {
-	factor, when, _ := strings.Cut(text, "@")
-	from, to, ok := strings.Cut(when, "-")
+	factor, from, to, ok := parseRange(text, "@")
 	x, err := strconv.ParseFloat(factor, 64)
-	a, err2 := input.Duration(from)
-	b, err3 := input.Duration(to)
-	if !ok || err != nil || err2 != nil || err3 != nil || !(x > 0 && x <= 1e6) || a < 0 || b <= a {
+	if !ok || err != nil || !(x > 0 && x <= 1e6) || from < 0 || to <= from {
 		return fmt.Errorf("%q: want FACTOR@T1-T2, such as 10@20s-5m20s", text)
 	}
-	*s = append(*s, Surge{x, a, b})
+	*s = append(*s, Surge{x, from, to})
 	return nil
 }
 

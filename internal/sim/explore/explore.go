@@ -24,7 +24,6 @@ type Options struct {
 // Progress reports the state of a running exploration.
 type Progress struct {
 	Done, Runs int
-	Scenario   Scenario // the next one to run
 	Shrinking  bool
 }
 
@@ -71,7 +70,7 @@ func run(o Options, try runFunc) (Result, error) {
 			break
 		}
 		s := draw(o.Seed, i)
-		o.progress(Progress{Done: i, Runs: o.Runs, Scenario: s})
+		o.progress(Progress{Done: i, Runs: o.Runs})
 		v, err := try(s)
 		if err != nil {
 			return r, fmt.Errorf("scenario %d: %s: %w", i, s.Command(), err)
@@ -84,8 +83,8 @@ func run(o Options, try runFunc) (Result, error) {
 		if len(v.oracles) == 0 {
 			continue
 		}
-		small := shrinker{oracle: v.oracles[0], try: try, best: s, outcome: v, progress: func(s Scenario) {
-			o.progress(Progress{Done: i, Runs: o.Runs, Scenario: s, Shrinking: true})
+		small := shrinker{oracle: v.oracles[0], try: try, best: s, outcome: v, progress: func() {
+			o.progress(Progress{Done: i, Runs: o.Runs, Shrinking: true})
 		}}
 		small.shrink()
 		r.Failures = append(r.Failures, Failure{

@@ -102,7 +102,7 @@ func TestShrinkKeepsNecessaryBatch(t *testing.T) {
 		return v, nil
 	}
 	drawn := Scenario{Seed: 1, Nodes: 20, Seconds: 60, Objects: 2 * sim.MinRun, Batch: 2 * sim.MinRun}
-	s := shrinker{oracle: "placement", try: broken, best: drawn, progress: func(Scenario) {}}
+	s := shrinker{oracle: "placement", try: broken, best: drawn, progress: func() {}}
 	s.shrink()
 	const want = "tapestry sim --check --nodes=2 --duration=5s --seed=1 --objects=1000 --warm=always --batch=1000"
 	if got := s.best.Command(); got != want {

@@ -9,7 +9,7 @@ const maxTries = 60
 type shrinker struct {
 	oracle   string
 	try      runFunc
-	progress func(Scenario)
+	progress func()
 	best     Scenario
 	outcome  outcome // result of running best
 	tries    int
@@ -76,7 +76,7 @@ func (s *shrinker) accept(x Scenario) bool {
 		return false
 	}
 	s.tries++
-	s.progress(x)
+	s.progress()
 	v, err := s.try(x)
 	if err != nil || !v.breaks(s.oracle) {
 		return false // a scenario that cannot run does not reproduce the failure

@@ -16,7 +16,7 @@ func (b *Band) Hear(self, from idspace.ID, m wire.Message) (rest wire.Message, a
 		b.hearCoord(from, m.Coord)
 		if b.Kinds.Has(Catch) && m.Use != wire.Use_USE_NONE {
 			b.seq++ // reply with a beacon, as if self used the sender too
-			return m, []wire.Message{&wire.Beacon{Seq: b.seq, Use: wire.Use_USE_LEAF, TtlS: 60, Coord: b.coord(from)}}
+			return m, []wire.Message{&wire.Beacon{Seq: b.seq, Use: wire.Use_USE_LEAF, TtlS: 60, Coord: b.coords[from]}}
 		}
 	case *wire.BeaconAck:
 		b.hearCoord(from, m.Coord)
@@ -24,7 +24,7 @@ func (b *Band) Hear(self, from idspace.ID, m wire.Message) (rest wire.Message, a
 		if answers := b.nameAccomplice(self, m); answers != nil {
 			return nil, answers
 		}
-		return b.hearRouted(self, from, m)
+		return b.hearRouted(self, m)
 	case *wire.IndirectProbe:
 		if b.Kinds.Has(Dead) {
 			found := wire.Finding_FINDING_DEAD
@@ -92,7 +92,7 @@ func (b *Band) forgeWitnessReply(m *wire.Witness) wire.Message {
 
 // hearRouted drops a routed request, or replies as if self were the root and had no pointers. With
 // the Drop attack, replies in transit are dropped too.
-func (b *Band) hearRouted(self, from idspace.ID, m *wire.Routed) (wire.Message, []wire.Message) {
+func (b *Band) hearRouted(self idspace.ID, m *wire.Routed) (wire.Message, []wire.Message) {
 	ownReply := m.Reply && len(m.Path) == 0
 	ownRequest := !m.Reply && wire.ID(m.Key) == self && m.BodyKind != wire.BodyKind_BODY_LOCATE
 	if ownReply || ownRequest || !b.Kinds.Has(Drop|Root|Catch) {
@@ -172,7 +172,3 @@ func (b *Band) hearCoord(of idspace.ID, coord []byte) {
 		b.coords[of] = coord
 	}
 }
-
-// coord returns the network coordinate to advertise to a node: that node's own, so that the sender
-// appears to be adjacent.
-func (b *Band) coord(to idspace.ID) []byte { return b.coords[to] }

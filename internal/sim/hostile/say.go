@@ -3,9 +3,10 @@ package hostile
 import (
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
-	"google.golang.org/protobuf/proto"
 )
 
 const (
@@ -21,7 +22,7 @@ func (b *Band) Say(self, to idspace.ID, m wire.Message) wire.Message {
 	}
 	switch m := m.(type) {
 	case *wire.Beacon:
-		if own := b.coord(to); own != nil && b.Kinds.Has(Near) {
+		if own := b.coords[to]; own != nil && b.Kinds.Has(Near) {
 			m = proto.Clone(m).(*wire.Beacon)
 			m.Coord = own
 			return m
@@ -74,7 +75,7 @@ func (b *Band) Say(self, to idspace.ID, m wire.Message) wire.Message {
 func (b *Band) acknowledge(to idspace.ID, m *wire.BeaconAck) wire.Message {
 	m = proto.Clone(m).(*wire.BeaconAck)
 	m.Refused, m.DeadRefs = false, b.dead(to, m.DeadRefs)
-	if own := b.coord(to); own != nil && b.Kinds.Has(Near) {
+	if own := b.coords[to]; own != nil && b.Kinds.Has(Near) {
 		m.Coord = own
 	}
 	return m

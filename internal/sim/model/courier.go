@@ -16,9 +16,9 @@ type Courier struct {
 	Timeout time.Duration
 	// What is the Timer.What of the courier's timers. The node must pass those timers to OnTimer.
 	What uint8
-	// Has reports whether this node has an object.
-	Has  func(idspace.ID) bool
-	open map[uint64]*parcel
+	// Served lists the objects that this node has.
+	Served []idspace.ID
+	open   map[uint64]*parcel
 }
 
 type parcel struct {
@@ -45,13 +45,22 @@ func (payload) Size() int         { return payloadSize }
 func (payloadReply) Kind() string { return "payload-reply" }
 func (payloadReply) Size() int    { return 8 + 32 }
 
-// Here completes a request immediately if this node has the object, and reports whether it did.
-func (c *Courier) Here(w World, r Request) bool {
-	deliver := r.Op == Deliver
+// Has reports whether this node has an object.
+func (c *Courier) Has(key idspace.ID) bool { return slices.Contains(c.Served, key) }
+
+// Begin applies a Publish or an Unpublish to Served. It completes a request immediately if this
+// node has the object, and reports whether it did.
+func (c *Courier) Begin(w World, r Request) bool {
+	if r.Op == Publish && !c.Has(r.Key) {
+		c.Served = append(c.Served, r.Key)
+	}
+	if r.Op == Unpublish {
+		c.Served = slices.DeleteFunc(c.Served, func(k idspace.ID) bool { return k == r.Key })
+	}
 	if !c.Has(r.Key) || !r.NeedsOneServer() {
 		return false
 	}
-	if deliver {
+	if r.Op == Deliver {
 		w.Delivered(r.Call)
 	}
 	w.Done(Outcome{Call: r.Call, OK: true, Servers: []Addr{c.Self}})

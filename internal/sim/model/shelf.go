@@ -1,6 +1,7 @@
 package model
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -69,14 +70,7 @@ func (s *Shelf) Servers(key idspace.ID, now mono.Time) (all []Addr) {
 func (s *Shelf) Entries(key idspace.ID) []Entry { return s.held[key] }
 
 // Keys lists all keys, in order.
-func (s *Shelf) Keys() []idspace.ID {
-	keys := make([]idspace.ID, 0, len(s.held))
-	for key := range s.held { // sorted below
-		keys = append(keys, key)
-	}
-	slices.SortFunc(keys, idspace.Compare)
-	return keys
-}
+func (s *Shelf) Keys() []idspace.ID { return slices.SortedFunc(maps.Keys(s.held), idspace.Compare) }
 
 // Sweep removes expired entries.
 func (s *Shelf) Sweep(now mono.Time) {

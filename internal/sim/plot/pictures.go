@@ -125,11 +125,7 @@ func success(runs []*report.Report) ([]byte, error) {
 		lookups := answering(r)
 		locates := overTime(r, func(w report.Window) (float64, bool) { return w.LocateSuccess, w.Locates > 0 })
 		any = any || len(lookups)+len(locates) > 0
-		second := stroke{color: hue(i), dashed: true}
-		if len(runs) == 1 {
-			second = stroke{color: hue(1)}
-		}
-		curve(p, named(runs, i, "objects"), locates, second)
+		curve(p, named(runs, i, "objects"), locates, objectStroke(runs, i))
 		curve(p, named(runs, i, "keys"), lookups, stroke{color: hue(i)})
 	}
 	if !any {
@@ -195,11 +191,7 @@ func latency(runs []*report.Report) ([]byte, error) {
 	p := canvas("latency", "completed lookups")
 	p.X.Min, p.X.Max = math.Inf(1), 1
 	for i, r := range runs {
-		second := stroke{color: hue(i), dashed: true}
-		if len(runs) == 1 {
-			second = stroke{color: hue(1)}
-		}
-		distribution(p, named(runs, i, "objects"), r.Locates.FirstAnswerQuantilesMs, second)
+		distribution(p, named(runs, i, "objects"), r.Locates.FirstAnswerQuantilesMs, objectStroke(runs, i))
 		distribution(p, named(runs, i, "keys"), r.Lookups.LatencyQuantilesMs, stroke{color: hue(i)})
 	}
 	if math.IsInf(p.X.Min, 1) {
@@ -380,4 +372,12 @@ func bySize(runs []*report.Report, y string, all ...series) ([]byte, error) {
 	p.X.Min, p.X.Max = p.X.Min/1.2, p.X.Max*1.2
 	decades(&p.X, plain)
 	return svg(p)
+}
+
+// objectStroke returns the stroke that tells the object lookups of run i from its key lookups.
+func objectStroke(runs []*report.Report, i int) stroke {
+	if len(runs) == 1 {
+		return stroke{color: hue(1)}
+	}
+	return stroke{color: hue(i), dashed: true}
 }

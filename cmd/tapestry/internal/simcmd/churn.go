@@ -218,7 +218,7 @@ const keepAlivePerLink = 500.0 / 130
 var churnTable = table{keys: 3, columns: []column{
 	{"TRANSPORT", "", func(r *report.Report) string { return r.Transport }},
 	{"SESSIONS", "median session length, or the churn trace", (*report.Report).Sessions},
-	{"PROTOCOL", "", func(r *report.Report) string { return protocolName(r.Protocol) }},
+	protocolColumn,
 	{"TRUE %", "completed lookups that reached the true root", func(r *report.Report) string {
 		return ifAny(r.Lookups.Total, "%.3f", inPercent(r.Lookups.TrueRatio, 3))
 	}},
@@ -231,5 +231,5 @@ var churnTable = table{keys: 3, columns: []column{
 	{"STRETCH", "latency divided by the RTT to the root, p50", func(r *report.Report) string { return ifAny(r.Lookups.Total, "%.2f", r.Lookups.Stretch.P50) }},
 	{"NODE B/s", "bytes sent per node and second, including lookups and packet headers", func(r *report.Report) string { return fmt.Sprintf("%.0f", r.Traffic.BytesPerNodeS) }},
 	{"KEEP-ALIVE B/s", "additional bytes with which the transport would keep the links open", func(r *report.Report) string { return fmt.Sprintf("%.0f", keepAlivePerLink*r.State.LinksMean) }},
-	{"LINKS", "links per node, mean", func(r *report.Report) string { return fmt.Sprintf("%.1f", r.State.LinksMean) }},
+	linksColumn,
 }}

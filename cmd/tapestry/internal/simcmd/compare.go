@@ -111,8 +111,14 @@ func writePlots(dir string, reports []report.Report) error {
 // notMeasured is the table cell for a value that was not measured.
 const notMeasured = "-"
 
+// Columns that compare and churn share.
+var (
+	protocolColumn = column{"PROTOCOL", "", func(r *report.Report) string { return protocolName(r.Protocol) }}
+	linksColumn    = column{"LINKS", "links per node, mean", func(r *report.Report) string { return fmt.Sprintf("%.1f", r.State.LinksMean) }}
+)
+
 var compareTable = table{keys: 1, columns: []column{
-	{"PROTOCOL", "", func(r *report.Report) string { return protocolName(r.Protocol) }},
+	protocolColumn,
 	{"TRUE/DONE %", "completed key lookups that reached the true root / all that completed", func(r *report.Report) string {
 		return ifAny(r.Lookups.Total, "%.2f/%.2f", inPercent(r.Lookups.TrueRatio, 2), inPercent(r.Lookups.CompletedRatio, 2))
 	}},
@@ -140,7 +146,7 @@ var compareTable = table{keys: 1, columns: []column{
 	{"BYTES", "bytes of those messages; for tapestry, without packet headers and acknowledgements", func(r *report.Report) string { return fmt.Sprintf("%.0f", r.Publish.BytesPerObject) }},
 	{"NODE B/s", "bytes sent per node and second", func(r *report.Report) string { return fmt.Sprintf("%.0f", r.Traffic.BytesPerNodeS) }},
 	{"DIALS", "connections opened during the measurement", func(r *report.Report) string { return fmt.Sprint(r.Traffic.Dials) }},
-	{"LINKS", "links per node, mean", func(r *report.Report) string { return fmt.Sprintf("%.1f", r.State.LinksMean) }},
+	linksColumn,
 }}
 
 // inPercent converts a ratio to a percentage for printing with the given number of decimals. A

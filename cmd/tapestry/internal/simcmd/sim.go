@@ -162,8 +162,7 @@ func (s *simulation) tuneGC() {
 
 // markFileError marks err as a usage error if an input file has caused it.
 func markFileError(err error) error {
-	var file *sim.FileError
-	if errors.As(err, &file) {
+	if errors.As(err, new(*sim.FileError)) {
 		return config.Usage(err)
 	}
 	return err

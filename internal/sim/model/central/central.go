@@ -44,7 +44,6 @@ const (
 type Node struct {
 	self    model.Peer
 	courier model.Courier
-	mine    []idspace.ID
 	open    map[uint64]model.Request
 	// Used only by the index:
 	shelf model.Shelf
@@ -65,7 +64,7 @@ func Protocol() model.Protocol {
 // New returns a node.
 func New(self model.Peer) *Node {
 	n := &Node{self: self, open: map[uint64]model.Request{}, seen: map[model.Addr]mono.Time{}}
-	n.courier = model.Courier{Self: self.At, Timeout: requestTimeout, What: payloadTimer, Has: n.has}
+	n.courier = model.Courier{Self: self.At, Timeout: requestTimeout, What: payloadTimer}
 	return n
 }
 
@@ -78,8 +77,6 @@ func settle(s model.Settled) {
 		s.Node(index).(*Node).seen[p.At] = w.Now()
 	}
 }
-
-func (n *Node) has(key idspace.ID) bool { return slices.Contains(n.mine, key) }
 
 // Join sends a greeting to the index.
 func (n *Node) Join(w model.World, _ []model.Peer) {
@@ -125,16 +122,8 @@ func (n *Node) greet(w model.World) {
 
 // Begin sends a request to the index. The index node handles its own requests locally.
 func (n *Node) Begin(w model.World, r model.Request) {
-	if n.courier.Here(w, r) {
+	if n.courier.Begin(w, r) {
 		return
-	}
-	switch r.Op {
-	case model.Publish:
-		if !n.has(r.Key) {
-			n.mine = append(n.mine, r.Key)
-		}
-	case model.Unpublish:
-		n.mine = slices.DeleteFunc(n.mine, func(k idspace.ID) bool { return k == r.Key })
 	}
 	n.open[r.Call] = r
 	q := question{call: r.Call, op: r.Op, key: r.Key}

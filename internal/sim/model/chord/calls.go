@@ -1,8 +1,6 @@
 package chord
 
 import (
-	"slices"
-
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
@@ -27,19 +25,11 @@ var questions = map[model.Op]requestKind{
 
 // Begin starts a request.
 func (n *Node) Begin(w model.World, r model.Request) {
-	if n.courier.Here(w, r) {
+	if n.courier.Begin(w, r) {
 		return
 	}
-	switch r.Op {
-	case model.Publish:
-		if !n.has(r.Key) {
-			n.mine = append(n.mine, r.Key)
-		}
-		if len(n.mine) == 1 {
-			w.SetTimer(model.Timer{What: republishTimer}, model.Jitter(w, republishInterval))
-		}
-	case model.Unpublish:
-		n.mine = slices.DeleteFunc(n.mine, func(k idspace.ID) bool { return k == r.Key })
+	if r.Op == model.Publish && len(n.courier.Served) == 1 {
+		w.SetTimer(model.Timer{What: republishTimer}, model.Jitter(w, republishInterval))
 	}
 	n.call(w, r.Call, &call{request: r, external: true, what: questions[r.Op], key: r.Key})
 }
@@ -109,10 +99,10 @@ func (n *Node) answered(w model.World, r reply) {
 // onRepublishTimer publishes all objects again.
 func (n *Node) onRepublishTimer(w model.World) {
 	n.shelf.Sweep(w.Now())
-	for _, key := range n.mine {
+	for _, key := range n.courier.Served {
 		n.call(w, n.own(), &call{what: storing, key: key})
 	}
-	if len(n.mine) > 0 {
+	if len(n.courier.Served) > 0 {
 		w.SetTimer(model.Timer{What: republishTimer}, model.Jitter(w, republishInterval))
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
-	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 const (
@@ -56,7 +55,6 @@ type Node struct {
 	asks    map[uint64]asked
 	calls   map[uint64]*call
 	shelf   model.Shelf
-	mine    []idspace.ID
 	courier model.Courier
 }
 
@@ -79,11 +77,9 @@ func New(self model.Peer, cfg Config) *Node {
 		fingers: slices.Repeat([]model.Peer{nobody}, idBits),
 		hops:    map[uint64]pending{}, asks: map[uint64]asked{}, calls: map[uint64]*call{},
 	}
-	n.courier = model.Courier{Self: self.At, Timeout: 3 * time.Second, What: payloadTimer, Has: n.has}
+	n.courier = model.Courier{Self: self.At, Timeout: 3 * time.Second, What: payloadTimer}
 	return n
 }
-
-func (n *Node) has(key idspace.ID) bool { return slices.Contains(n.mine, key) }
 
 // Links returns the nodes in the tables.
 func (n *Node) Links() []model.Addr {

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
-	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
 )
 
@@ -51,7 +50,6 @@ type Node struct {
 	self      model.Peer
 	neighbors []neighbor
 	known     []model.Addr // address cache, most recent last
-	mine      []idspace.ID
 	open      map[uint64]*search
 	courier   model.Courier
 	way       map[uint64]model.Addr // reverse paths: the neighbor that sent each query
@@ -81,7 +79,7 @@ func Protocol(cfg Config) model.Protocol {
 // New returns a node.
 func New(self model.Peer, cfg Config) *Node {
 	n := &Node{cfg: cfg.withDefaults(), self: self, open: map[uint64]*search{}, way: map[uint64]model.Addr{}}
-	n.courier = model.Courier{Self: self.At, Timeout: 3 * time.Second, What: payloadTimer, Has: n.has}
+	n.courier = model.Courier{Self: self.At, Timeout: 3 * time.Second, What: payloadTimer}
 	return n
 }
 
@@ -100,8 +98,6 @@ func settle(s model.Settled) {
 		w.SetTimer(model.Timer{What: pingTimer}, model.Jitter(w, pingInterval))
 	}
 }
-
-func (n *Node) has(key idspace.ID) bool { return slices.Contains(n.mine, key) }
 
 // Member reports whether the node has a neighbor.
 func (n *Node) Member() bool { return len(n.neighbors) > 0 }
@@ -132,17 +128,11 @@ func (n *Node) Links() []model.Addr {
 
 // Begin starts a request. A publish is local and sends no messages.
 func (n *Node) Begin(w model.World, r model.Request) {
-	if n.courier.Here(w, r) {
+	if n.courier.Begin(w, r) {
 		return
 	}
 	switch r.Op {
-	case model.Publish:
-		if !n.has(r.Key) {
-			n.mine = append(n.mine, r.Key)
-		}
-		w.Done(model.Outcome{Call: r.Call, OK: true})
-	case model.Unpublish:
-		n.mine = slices.DeleteFunc(n.mine, func(k idspace.ID) bool { return k == r.Key })
+	case model.Publish, model.Unpublish:
 		w.Done(model.Outcome{Call: r.Call, OK: true})
 	case model.Lookup:
 		w.Done(model.Outcome{Call: r.Call})

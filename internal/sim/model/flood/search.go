@@ -9,7 +9,7 @@ import (
 func (n *Node) search(w model.World, r model.Request) {
 	s := &search{request: r}
 	n.open[r.Call] = s
-	if n.has(r.Key) {
+	if n.courier.Has(r.Key) {
 		s.servers = append(s.servers, n.self.At)
 	}
 	n.remember(r.Call, n.self.At)
@@ -26,7 +26,7 @@ func (n *Node) onQuery(w model.World, from model.Addr, q query) {
 		return
 	}
 	n.remember(q.call, from)
-	if n.has(q.key) {
+	if n.courier.Has(q.key) {
 		w.Send(from, hit{call: q.call, server: n.self.At, hops: q.hops})
 	}
 	if q.ttl <= 1 {

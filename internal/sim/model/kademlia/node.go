@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
-	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
 )
 
@@ -55,7 +54,6 @@ type Node struct {
 	rpcs    map[uint64]rpc
 	last    uint64 // last number given to a query or RPC
 	shelf   model.Shelf
-	mine    []idspace.ID
 	courier model.Courier
 	stale   []int // buckets that still have to be refreshed
 }
@@ -80,26 +78,23 @@ func New(self model.Peer, cfg Config) *Node {
 	n := &Node{cfg: cfg.withDefaults(), self: self}
 	n.table = table{self: self.ID, k: bucketSize}
 	n.conns, n.queries, n.rpcs = map[model.Addr]mono.Time{}, map[uint64]*query{}, map[uint64]rpc{}
-	n.courier = model.Courier{Self: self.At, Timeout: dialTimeout, What: payloadTimer, Has: n.has}
+	n.courier = model.Courier{Self: self.At, Timeout: dialTimeout, What: payloadTimer}
 	return n
 }
-
-func (n *Node) has(key idspace.ID) bool { return slices.Contains(n.mine, key) }
 
 // Begin starts a request. Provider records cannot be withdrawn, so Unpublish removes the object
 // locally but reports failure: remote records stay until they expire.
 func (n *Node) Begin(w model.World, r model.Request) {
-	if n.courier.Here(w, r) {
+	had := n.courier.Has(r.Key)
+	if n.courier.Begin(w, r) {
 		return
 	}
 	switch r.Op {
 	case model.Publish:
-		if !n.has(r.Key) {
-			n.mine = append(n.mine, r.Key)
+		if !had {
 			n.keepProviding(w)
 		}
 	case model.Unpublish:
-		n.mine = slices.DeleteFunc(n.mine, func(k idspace.ID) bool { return k == r.Key })
 		n.shelf.Remove(r.Key, n.self.At)
 		w.Done(model.Outcome{Call: r.Call})
 		return

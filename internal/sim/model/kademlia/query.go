@@ -116,7 +116,7 @@ func (n *Node) start(w model.World, q *query) {
 	n.last++
 	number := n.last
 	n.queries[number] = q
-	if q.external && (q.request.Op == model.Locate || q.request.Op == model.Deliver) {
+	if q.wantsProviders() {
 		q.servers = n.shelf.Servers(q.target, w.Now())
 	}
 	for _, p := range n.table.nearest(q.target, bucketSize) {

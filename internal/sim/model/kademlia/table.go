@@ -73,12 +73,7 @@ func (t *table) nearest(key idspace.ID, n int) []model.Peer {
 }
 
 // all lists the peers, by bucket.
-func (t *table) all() (peers []entry) {
-	for _, bucket := range t.buckets {
-		peers = append(peers, bucket...)
-	}
-	return peers
-}
+func (t *table) all() []entry { return slices.Concat(t.buckets...) }
 
 // depth returns the number of buckets up to the last that is not empty.
 func (t *table) depth() int {

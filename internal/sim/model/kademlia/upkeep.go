@@ -2,6 +2,7 @@ package kademlia
 
 import (
 	"cmp"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -39,14 +40,7 @@ func (n *Node) Leave(w model.World) {
 func (n *Node) Closed(_ model.World, peer model.Addr) { delete(n.conns, peer) }
 
 // Links returns the nodes with open connections.
-func (n *Node) Links() []model.Addr {
-	all := make([]model.Addr, 0, len(n.conns))
-	for at := range n.conns { // sorted below
-		all = append(all, at)
-	}
-	slices.Sort(all)
-	return all
-}
+func (n *Node) Links() []model.Addr { return slices.Sorted(maps.Keys(n.conns)) }
 
 // Member reports whether the node knows any peer.
 func (n *Node) Member() bool { return n.table.depth() > 0 }
@@ -104,17 +98,17 @@ func (n *Node) refreshNext(w model.World) {
 }
 
 func (n *Node) keepProviding(w model.World) {
-	if len(n.mine) == 1 {
+	if len(n.courier.Served) == 1 {
 		w.SetTimer(model.Timer{What: reprovideTimer}, n.cfg.Reprovide)
 	}
 }
 
 // onReprovideTimer publishes all objects again.
 func (n *Node) onReprovideTimer(w model.World) {
-	for _, key := range slices.Clone(n.mine) {
+	for _, key := range slices.Clone(n.courier.Served) {
 		n.start(w, &query{request: model.Request{Op: model.Publish}, target: key, reprovide: true})
 	}
-	if len(n.mine) > 0 {
+	if len(n.courier.Served) > 0 {
 		w.SetTimer(model.Timer{What: reprovideTimer}, n.cfg.Reprovide)
 	}
 }
