@@ -12,6 +12,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/lru"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/bulk"
@@ -128,7 +129,7 @@ func prepare(h nodehost.Host, cfg Config) (*Node, error) {
 		cfg: cfg, host: h, key: key, self: records.IDOf(h.ID()), linkProtocol: Protocol(cfg.Network),
 		clock: newClock(), jobs: job.NewGroup(), book: b, verifier: v, counts: newCounts(), Subscribers: newSubscribers(),
 		saved:       records.NewStore(cfg.Store, cfg.Network, records.IDOf(h.ID())),
-		closedPeers: newLRU[idspace.ID, time.Time](maxClosedPeers), flushEvents: make(chan chan struct{}),
+		closedPeers: lru.MustNew[idspace.ID, time.Time](maxClosedPeers), flushEvents: make(chan chan struct{}),
 	}
 	n.Apps = newApps(cfg.Handlers, n.jobs, n.clock, n.counts, n.post)
 	n.Apps.roster = cfg.Roster
@@ -228,7 +229,7 @@ func (n *Node) assemble() {
 	}
 	n.relays = &relayFinder{
 		conns: n.conns, traversal: n.traversal, isMember: n.gate.isMember, do: n.Do,
-		serving: make(chan struct{}, maxReverseDials), causes: newLRU[peer.ID, unreachable](maxUnreachable),
+		serving: make(chan struct{}, maxReverseDials), causes: lru.MustNew[peer.ID, unreachable](maxUnreachable),
 	}
 	reversal := &reverser{
 		jobs: n.jobs, book: n.book, verifier: n.verifier, selfRecord: n.selfRecord, timeout: n.cfg.DialTimeout,

@@ -35,7 +35,7 @@ func (d *StreamDialer) openBulkStream(ctx context.Context, server peer.AddrInfo,
 		logger.Debugw("using the host's connection for a stream", "peer", server.ID, "error", err)
 		return nil
 	}
-	if writeBodyHello(s, d.credentials.bodyHello(records.IDOf(server.ID), app, guid)) != nil {
+	if d.credentials.writeHello(s, records.IDOf(server.ID), app, guid) != nil {
 		s.Reset()
 		return nil
 	}

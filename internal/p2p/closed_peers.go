@@ -1,12 +1,12 @@
 package p2p
 
 import (
-	"errors"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/lru"
+	"github.com/tapestry-dolr/tapestry/internal/p2p/records"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
@@ -29,7 +29,4 @@ func (n *linkStreams) addClosedPeer(id idspace.ID) {
 func (n *Node) HasClosed(id idspace.ID) bool { return n.closedPeers.Contains(id) }
 
 // isShutdown reports whether err is the reset of a stream by a node that closes.
-func isShutdown(err error) bool {
-	reset, ok := errors.AsType[*network.StreamError](err)
-	return ok && reset.Remote && reset.ErrorCode == network.StreamShutdown
-}
+func isShutdown(err error) bool { return records.ResetCode(err) == network.StreamShutdown }

@@ -3,6 +3,7 @@ package p2p
 import (
 	"bytes"
 	"errors"
+	"io"
 	"sync"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -95,4 +96,14 @@ func (c *Credentials) sessionReply(hello *wire.StreamHello) *wire.StreamHello {
 		reply.Proofs = own.Proofs
 	}
 	return reply
+}
+
+// writeHello begins a stream to server with the hello for an object.
+func (c *Credentials) writeHello(s io.Writer, server idspace.ID, app string, guid idspace.ID) error {
+	return writeBodyHello(s, c.bodyHello(server, app, guid))
+}
+
+// credentialsIn returns what the sender of a hello presents.
+func credentialsIn(hello *wire.StreamHello) records.Credentials {
+	return records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}
 }

@@ -69,7 +69,7 @@ func (srv *StreamServer) admitsApplicant(s network.Stream) bool {
 		s.Reset() // A reply would be taken for a refusal.
 		return false
 	}
-	return srv.gate.checkAdmitted(records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}, p) == nil
+	return srv.gate.checkAdmitted(credentialsIn(hello), p) == nil
 }
 
 // Examine has neighbors dial this host back. See nat.Traversal.Examine.
@@ -88,7 +88,7 @@ func (n *natOverlay) OpenDialBack(ctx context.Context, p peer.ID) (network.Strea
 	if err != nil {
 		return nil, err
 	}
-	if err := writeBodyHello(s, n.credentials.bodyHello(records.IDOf(p), "", idspace.ID{})); err != nil {
+	if err := n.credentials.writeHello(s, records.IDOf(p), "", idspace.ID{}); err != nil {
 		s.Reset()
 		return nil, err
 	}

@@ -50,7 +50,7 @@ type turn struct {
 
 func newDialQueue(cfg *Config, ranked func(idspace.ID) []network.AddrDelay, c clock, jobs *job.Group) *dialQueue {
 	return &dialQueue{
-		clock: c, ranked: ranked, causes: newLRU[idspace.ID, error](dial.MaxBackoffs), jobs: jobs, timer: time.NewTimer(0), turns: map[*dial.Dial]*turn{},
+		clock: c, ranked: ranked, causes: lru.MustNew[idspace.ID, error](dial.MaxBackoffs), jobs: jobs, timer: time.NewTimer(0), turns: map[*dial.Dial]*turn{},
 		scheduler: dial.New(cfg.Dials, cfg.DialTimeout, rand.New(randomSource(cfg.Seed))),
 	}
 }

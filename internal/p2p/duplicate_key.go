@@ -2,7 +2,6 @@ package p2p
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -30,10 +29,7 @@ var duplicateKey = health.Condition{
 
 // isSupplanted reports whether err means that the peer reset a stream because it received a newer
 // stream from the same peer ID.
-func isSupplanted(err error) bool {
-	var reset *network.StreamError
-	return errors.As(err, &reset) && reset.Remote && reset.ErrorCode == network.StreamSupplanted
-}
+func isSupplanted(err error) bool { return records.ResetCode(err) == network.StreamSupplanted }
 
 const (
 	// raiseInterval is the minimum time between two raises of the generation. Each republishes all

@@ -34,7 +34,7 @@ func (d recoveryDialer) Hello(p peer.ID) (admits bool, err error) {
 		return false, err
 	}
 	context.AfterFunc(ctx, func() { s.Reset() })
-	if err := writeBodyHello(s, d.credentials.bodyHello(records.IDOf(p), "", idspace.ID{})); err != nil {
+	if err := d.credentials.writeHello(s, records.IDOf(p), "", idspace.ID{}); err != nil {
 		return false, err
 	}
 	var reply [1]byte

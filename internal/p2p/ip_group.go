@@ -9,6 +9,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
+	"github.com/tapestry-dolr/tapestry/internal/p2p/records"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
@@ -29,11 +30,7 @@ func (cn *connector) group(id idspace.ID, record *wire.SignedRecord) string {
 	if err != nil {
 		return ""
 	}
-	for _, raw := range rec.Addrs {
-		a, err := multiaddr.NewMultiaddrBytes(raw)
-		if err != nil {
-			continue
-		}
+	for _, a := range records.AddrsOf(rec) {
 		if g := groupOf(a); g != "" {
 			return g
 		}

@@ -61,17 +61,14 @@ func (l *loop) helloSinceRestart(k *link) bool {
 func (l *loop) leadsToOldHost(k *link) bool {
 	return k.opened == 0 && k.turn == nil && l.failures[k.id].refused && l.host.MayClose(nodehost.Moved) &&
 		l.senders.conn(k.peer, l.book.Generation(k.id)) == nil &&
-		slices.ContainsFunc(l.host.ConnsToPeer(k.peer), func(c network.Conn) bool {
-			return l.conns.hasMovedFrom(c)
-		})
+		slices.ContainsFunc(l.host.ConnsToPeer(k.peer), l.conns.hasMovedFrom)
 }
 
 // isProtocolRefused reports whether err means that the remote host does not support the stream's
 // protocol.
 func isProtocolRefused(err error) bool {
-	var reset *network.StreamError
 	var unknown multistream.ErrNotSupported[protocol.ID]
-	resetInNegotiation := errors.As(err, &reset) && reset.Remote && reset.ErrorCode == network.StreamProtocolNegotiationFailed
+	resetInNegotiation := records.ResetCode(err) == network.StreamProtocolNegotiationFailed
 	return resetInNegotiation || errors.As(err, &unknown)
 }
 

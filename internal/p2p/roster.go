@@ -68,7 +68,7 @@ func (n *Node) startRoster() {
 	}
 	t := &rosterTransport{
 		cfg: &n.cfg, host: n.host, jobs: n.jobs, book: n.book, gate: n.gate, conns: n.conns, credentials: n.Credentials,
-		recovery: n.Recovery, record: n.record, warnings: &n.warnings, partners: newLRU[peer.ID, struct{}](n.cfg.Book),
+		recovery: n.Recovery, record: n.record, warnings: &n.warnings, partners: lru.MustNew[peer.ID, struct{}](n.cfg.Book),
 		recheck: func() {
 			n.loop.inspect((*loop).recheckCredentials)
 			n.StreamDialer.bulk.Retain(n.gate.allow.allows)
@@ -253,7 +253,7 @@ func (t *rosterTransport) admits(p peer.ID) bool {
 }
 
 func (t *rosterTransport) writeHello(s io.Writer, to peer.ID) error {
-	return writeBodyHello(s, t.credentials.bodyHello(records.IDOf(to), "", idspace.ID{}))
+	return t.credentials.writeHello(s, records.IDOf(to), "", idspace.ID{})
 }
 
 // checkHello reads a hello, and applies all rules of admission other than the roster.
@@ -265,7 +265,7 @@ func (t *rosterTransport) checkHello(s io.Reader, from peer.ID) error {
 	if err != nil {
 		return err
 	}
-	if err := t.gate.Check(records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}, from); err != nil {
+	if err := t.gate.Check(credentialsIn(hello), from); err != nil {
 		return admissionFault(err)
 	}
 	t.partners.Add(from, struct{}{})

@@ -55,7 +55,7 @@ func (d *StreamDialer) OpenDedicatedSession(ctx context.Context, server peer.Add
 	if err != nil {
 		return nil, err
 	}
-	if err := writeBodyHello(s, d.credentials.bodyHello(records.IDOf(server.ID), app, guid)); err != nil {
+	if err := d.credentials.writeHello(s, records.IDOf(server.ID), app, guid); err != nil {
 		s.Reset()
 		return nil, err
 	}
@@ -163,7 +163,7 @@ func (s *sessionStream) Read(p []byte) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		credentials := records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}
+		credentials := credentialsIn(hello)
 		context.AfterFunc(s.ctx, s.gate.admitted.add(s, credentials))
 		if err := s.gate.checkAdmitted(credentials, s.Conn().RemotePeer()); err != nil {
 			return 0, fmt.Errorf("%w: %w", errCredentials, err)

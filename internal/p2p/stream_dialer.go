@@ -104,7 +104,7 @@ func (d *StreamDialer) openBodyStream(ctx context.Context, proto protocol.ID, ap
 		d.counts.limit(err)
 		return nil, err
 	}
-	if err := writeBodyHello(s, d.credentials.bodyHello(server, app, guid)); err != nil {
+	if err := d.credentials.writeHello(s, server, app, guid); err != nil {
 		s.Reset()
 		return nil, err
 	}

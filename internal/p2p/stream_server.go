@@ -99,7 +99,7 @@ func (srv *StreamServer) serveBody(s network.Stream) error {
 		return violation(faultBodyHello, err)
 	}
 	s.SetReadDeadline(time.Time{})
-	credentials := records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}
+	credentials := credentialsIn(hello)
 	defer srv.gate.admitted.add(s, credentials)()
 	if f := srv.gate.checkCredentials(credentials, s.Conn().RemotePeer()); f != nil {
 		return f

@@ -61,7 +61,7 @@ type conflicts struct {
 func newConflicts(network string, counts *counts, seeds seedReporter) *conflicts {
 	return &conflicts{
 		network: network, counts: counts, seeds: seeds,
-		advice: newLRU[peer.ID, conflict](maxConflicts), unreadable: newLRU[peer.ID, bool](maxUnreadable),
+		advice: lru.MustNew[peer.ID, conflict](maxConflicts), unreadable: lru.MustNew[peer.ID, bool](maxUnreadable),
 		log: rate.Sometimes{First: maxConflicts, Interval: time.Minute},
 	}
 }
@@ -167,12 +167,4 @@ func (c *conflicts) warnUnreadable(p peer.ID, f *fault) {
 		logger.Warnw("cannot decode the messages of a node: compare tapestry version on both hosts, and update the older one",
 			"network", c.network, "peer", p, "error", f)
 	})
-}
-
-func newLRU[K comparable, V any](size int) lru.Cache[K, V] {
-	l, err := lru.New[K, V](size)
-	if err != nil {
-		panic(err) // lru.New fails only for a size below 1.
-	}
-	return l
 }

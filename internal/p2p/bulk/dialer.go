@@ -69,7 +69,7 @@ type dial struct {
 
 // NewDialer returns a dialer for the node with the given key. Its connections close when jobs ends.
 func NewDialer(key crypto.PrivKey, p protocol.ID, jobs *job.Group) *Dialer {
-	dials, _ := lru.New[peer.ID, *dial](maxServers) // fails only for a size below 1
+	dials := lru.MustNew[peer.ID, *dial](maxServers)
 	d := &Dialer{key: key, protocol: p, jobs: jobs, dials: dials, used: map[peer.ID]time.Time{}}
 	d.start = sync.OnceValues(d.newHost)
 	return d

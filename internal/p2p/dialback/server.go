@@ -135,11 +135,8 @@ func (srv *Server) release(p peer.ID) {
 
 // ipOf returns the IP address in a, or nil if a has none or is a relay address.
 func ipOf(a multiaddr.Multiaddr) net.IP {
-	if _, err := a.ValueForProtocol(multiaddr.P_CIRCUIT); err == nil {
-		return nil
-	}
 	ip, err := manet.ToIP(a)
-	if err != nil {
+	if err != nil || addrs.IsRelayed(a) {
 		return nil
 	}
 	return ip

@@ -2,7 +2,6 @@ package limits
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -56,28 +55,18 @@ func (t *Throttle) await(ctx context.Context, l *rate.Limiter) error {
 const maxBanned = 4096
 
 // BanList is a set of temporarily banned peers. It is safe for concurrent use.
-type BanList struct {
-	mu    sync.Mutex
-	until lru.Cache[peer.ID, time.Time]
-}
+type BanList struct{ until lru.Cache[peer.ID, time.Time] }
 
 // NewBanList returns an empty list.
-func NewBanList() *BanList {
-	until, _ := lru.New[peer.ID, time.Time](maxBanned) // fails only for a size below 1
-	return &BanList{until: until}
-}
+func NewBanList() *BanList { return &BanList{lru.MustNew[peer.ID, time.Time](maxBanned)} }
 
 // Ban bans p for the duration d.
 func (b *BanList) Ban(p peer.ID, d time.Duration) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
 	b.until.Add(p, time.Now().Add(d))
 }
 
 // Banned reports whether p is currently banned.
 func (b *BanList) Banned(p peer.ID) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
 	until, ok := b.until.Get(p)
 	return ok && time.Now().Before(until)
 }

@@ -56,7 +56,7 @@ type external struct {
 }
 
 func newOwnAddrs() *ownAddrs {
-	observations, _ := lru.New[peer.ID, observation](maxObservations) // fails only for a size below 1
+	observations := lru.MustNew[peer.ID, observation](maxObservations)
 	return &ownAddrs{local: addrs.Local(), observations: observations, observed: map[netip.Addr]bool{}}
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/libp2p/go-libp2p/p2p/host/autonat"
 	"github.com/multiformats/go-multiaddr"
 	madns "github.com/multiformats/go-multiaddr-dns"
@@ -62,7 +61,7 @@ func filter[T any](all []T, keep func(T) bool) []T {
 // private network, there are none unless there is a sign of a NAT.
 func (d *detector) helpersAmong(peers []peer.ID) ([]peer.ID, scope) {
 	public := filter(peers, func(p peer.ID) bool {
-		return d.atPublicAddr(p) && !d.seenBy(p).IsPrivate() && (d.overlay.ServesDialBack(p) || d.serves(p, autonat.AutoNATProto))
+		return d.atPublicAddr(p) && !d.seenBy(p).IsPrivate() && (d.overlay.ServesDialBack(p) || d.host.Serves(p, autonat.AutoNATProto))
 	})
 	suspect := d.snapshot().isSuspect()
 	if d.full == nil && !suspect && !slices.ContainsFunc(public, d.seesTranslation) {
@@ -99,10 +98,6 @@ func (d *detector) hasDirectConn(p peer.ID, at func(multiaddr.Multiaddr) bool) b
 	return slices.ContainsFunc(d.host.ConnsToPeer(p), func(c network.Conn) bool {
 		return !isRelayed(c) && !d.paths.followsRelay(c) && at(c.RemoteMultiaddr())
 	})
-}
-
-func (t *Traversal) serves(p peer.ID, id protocol.ID) bool {
-	return t.host.Serves(p, id)
 }
 
 // seenBy returns the IP address at which p sees this host, or the zero Addr.

@@ -59,7 +59,7 @@ type detector struct {
 }
 
 func newDetector(t *Traversal) *detector {
-	translations, _ := lru.New[netip.Addr, bool](maxObservations) // fails only for a size below 1
+	translations := lru.MustNew[netip.Addr, bool](maxObservations)
 	return &detector{Traversal: t, wake: job.NewSignal(), translations: translations, translationRate: rate.NewLimiter(rate.Every(time.Minute), 2)}
 }
 

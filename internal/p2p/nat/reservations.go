@@ -145,7 +145,7 @@ func (r *reservations) reserve(p peer.ID, res *reservation) {
 }
 
 // IsRelay reports whether a connected peer serves as a relay.
-func (t *Traversal) IsRelay(p peer.ID) bool { return t.serves(p, proto.ProtoIDv2Hop) }
+func (t *Traversal) IsRelay(p peer.ID) bool { return t.host.Serves(p, proto.ProtoIDv2Hop) }
 
 // Reserve makes this host reachable through a connected relay, which is none of its routers. The
 // reservation is not renewed, and does not enter the node's record.

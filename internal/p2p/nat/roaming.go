@@ -107,7 +107,7 @@ func (r *roamer) observe(peers []peer.ID) []multiaddr.Multiaddr {
 	var requests sync.WaitGroup
 	for i, p := range peers {
 		c, published := r.observedConn(p)
-		if c == nil || !r.serves(p, observeProtocol) {
+		if c == nil || !r.host.Serves(p, observeProtocol) {
 			continue
 		}
 		requests.Go(func() {

@@ -47,11 +47,11 @@ func newShared(h host.Host, overlay string) *shared {
 		members, guests = unlimited, unlimited
 	}
 	s.common = newCommon(h, newPriorities(h.ConnManager(), overlay, members, guests))
-	s.histories, _ = lru.New[peer.ID, history](maxRemembered) // These fail only for a size below 1.
-	s.programDials, _ = lru.New[peer.ID, Arrival](maxRemembered)
+	s.histories = lru.MustNew[peer.ID, history](maxRemembered)
+	s.programDials = lru.MustNew[peer.ID, Arrival](maxRemembered)
 	if _, isNull := h.Network().ResourceManager().(*network.NullResourceManager); !s.sized && !isNull {
 		s.failures = new(failureRate)
-		s.failures.fullAt, _ = lru.New[netip.Prefix, time.Time](maxRemembered)
+		s.failures.fullAt = lru.MustNew[netip.Prefix, time.Time](maxRemembered)
 	}
 	return s
 }

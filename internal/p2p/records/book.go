@@ -43,15 +43,8 @@ func NewBook(self idspace.ID, size int) (*Book, error) {
 	if err != nil {
 		return nil, err
 	}
-	seeds, err := lru.New[idspace.ID, peer.AddrInfo](maxSeeds)
-	if err != nil {
-		return nil, err
-	}
-	routers, err := lru.New[idspace.ID, struct{}](size)
-	if err != nil {
-		return nil, err
-	}
-	return &Book{self: self, entries: entries, seeds: seeds, routers: routers}, nil
+	seeds := lru.MustNew[idspace.ID, peer.AddrInfo](maxSeeds)
+	return &Book{self: self, entries: entries, seeds: seeds, routers: lru.MustNew[idspace.ID, struct{}](size)}, nil
 }
 
 // IDOf returns the node ID of a peer (docs/protocol.md §2.1).
@@ -110,11 +103,7 @@ func (b *Book) Expire(minLen int, needed func(idspace.ID, peer.ID) bool) {
 			named[router] = true
 		}
 	}
-	for _, router := range b.routers.Keys() {
-		if !named[router] {
-			b.routers.Remove(router)
-		}
-	}
+	lru.DeleteFunc(b.routers, func(router idspace.ID, _ struct{}) bool { return !named[router] })
 }
 
 // IsRouter reports whether the record of some client has named id as its router.

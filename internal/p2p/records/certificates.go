@@ -122,11 +122,7 @@ func (c *Certificates) NoteRefusal(err error) {
 // RefusalReason returns a text for the user if err is a stream reset by which a peer rejected this
 // node's certificate. Otherwise it returns "".
 func RefusalReason(err error) string {
-	var reset *network.StreamError
-	if !errors.As(err, &reset) || !reset.Remote {
-		return ""
-	}
-	switch reset.ErrorCode {
+	switch ResetCode(err) {
 	case CodeExpired:
 		return "which has run out: have an operator sign a new one"
 	case CodeRevoked:
@@ -172,4 +168,12 @@ func (c *Certificates) WarnIfExpiring() {
 		logger.Errorw("this node's certificate is expiring: have an operator sign a new one, and load it",
 			"network", c.rules.Network, "peer", c.self, "until", until.UTC().Format(time.DateTime))
 	}
+}
+
+// ResetCode returns the code with which the peer has reset a stream, or 0 for any other error.
+func ResetCode(err error) network.StreamErrorCode {
+	if reset, ok := errors.AsType[*network.StreamError](err); ok && reset.Remote {
+		return reset.ErrorCode
+	}
+	return 0
 }

@@ -1,8 +1,6 @@
 package records
 
 import (
-	"errors"
-
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -46,11 +44,7 @@ const (
 // SecretRefusal returns a text for the user if err is a stream reset by which a peer rejected this
 // node for lack of a common secret. Otherwise it returns "".
 func SecretRefusal(err error) string {
-	var reset *network.StreamError
-	if !errors.As(err, &reset) || !reset.Remote {
-		return ""
-	}
-	switch reset.ErrorCode {
+	switch ResetCode(err) {
 	case CodeNoSecret:
 		return "its overlay is private, and this node has no secret: join with a token from tapestry invite"
 	case CodeWrongSecret:

@@ -174,11 +174,7 @@ func (m *Store) LoadStale(ctx context.Context) ([]idspace.ID, error) {
 
 // SaveStale replaces what LoadStale returns.
 func (m *Store) SaveStale(ctx context.Context, ids []idspace.ID) error {
-	var b []byte
-	for _, id := range ids {
-		b = append(b, id[:]...)
-	}
-	return m.put(ctx, staleKey, b)
+	return m.put(ctx, staleKey, wire.PackIDs(ids))
 }
 
 // get returns the value of k, or nil if there is none.

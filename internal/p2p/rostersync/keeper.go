@@ -114,7 +114,7 @@ func Open(cfg Config) (*Keeper, error) {
 	k.pass = newPass(cfg.Invitation, cfg.Self)
 	k.invitation = claimedInvitation(k.pass)
 	k.record = func(idspace.ID) *wire.NodeRecord { return nil }
-	k.passes, _ = lru.New[idspace.ID, idspace.ID](maxPasses) // fails only for a size below 1
+	k.passes = lru.MustNew[idspace.ID, idspace.ID](maxPasses)
 	k.loaded = &version{r, make(chan struct{})}
 	k.current.Store(k.loaded)
 	k.trusted.Store(new(trustedKeys(cfg, r)))

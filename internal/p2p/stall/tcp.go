@@ -66,10 +66,7 @@ func NewTCP(u transport.Upgrader, resources network.ResourceManager, opts ...tcp
 	if err != nil {
 		return nil, err
 	}
-	t.punched, err = lru.New[string, time.Time](maxPunched)
-	if err != nil {
-		return nil, err
-	}
+	t.punched = lru.MustNew[string, time.Time](maxPunched)
 	t.TcpTransport, err = tcp.NewTCPTransport(upgrader{u, t}, resources, nil, opts...)
 	return t, err
 }
