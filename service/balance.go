@@ -116,7 +116,7 @@ func (p *pool) tryPick(s *selection) (call, <-chan struct{}) {
 	case !p.refreshing && !slices.ContainsFunc(p.picker.Replicas, func(r *replica) bool { return r.expected() && s.eligible(r) }):
 		return call{}, nil
 	}
-	return call{}, p.changed
+	return call{}, p.changed.Next()
 }
 
 // startCall starts a call to the best eligible replica, if there is one. It requires p.mu.

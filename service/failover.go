@@ -73,7 +73,7 @@ func (k *link) checkConnected() {
 	p, e := k.pool, k.pool.dialer.endpoint
 	p.mu.Lock()
 	p.probeAll()
-	own := slices.ContainsFunc(p.picker.Replicas, func(r *replica) bool { return r.id == p.dialer.self })
+	own := p.find(p.dialer.self) != nil
 	p.mu.Unlock()
 	connected := own && e.Connected(k.replica.id)
 	p.update(func() {

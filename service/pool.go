@@ -37,7 +37,7 @@ type pool struct {
 	locating   bool    // locateNearest is running
 	links      []*link // including retired ones that still have connections
 	rng        *rand.Rand
-	changed    chan struct{} // closed and replaced by update
+	changed    job.Broadcast // notified by update
 	resolved   bool          // a lookup has ended
 	lookupErr  error         // from the latest lookup
 	watchErr   error         // from the latest result of the watch
@@ -45,7 +45,7 @@ type pool struct {
 }
 
 func newPool(d *Dialer, name string) *pool {
-	p := &pool{dialer: d, name: name, changed: make(chan struct{})}
+	p := &pool{dialer: d, name: name}
 	p.picker.Policy = d.policy
 	p.picker.Avoided = func(r *replica, why replicas.Reason) { d.endpoint.Avoided(name, r.id, why) }
 	p.rng = rand.New(rand.NewPCG(rand.Uint64(), 0))
@@ -157,8 +157,7 @@ func (p *pool) update(change func()) {
 	change()
 	p.replenish()
 	p.rank()
-	close(p.changed)
-	p.changed = make(chan struct{})
+	p.changed.Notify()
 }
 
 // updateAfter ranks the replicas again after a delay.

@@ -60,8 +60,8 @@ type link struct {
 
 // replica returns the entry for a peer. It starts connecting to a new one.
 func (p *pool) replica(id peer.ID) *replica {
-	if i := slices.IndexFunc(p.picker.Replicas, func(r *replica) bool { return r.id == id }); i >= 0 {
-		return p.picker.Replicas[i]
+	if r := p.find(id); r != nil {
+		return r
 	}
 	r := &replica{pool: p, id: id, wake: job.NewSignal(), State: replicas.State{Connecting: true, Added: time.Now()}}
 	p.picker.Replicas = append(p.picker.Replicas, r)

@@ -54,7 +54,7 @@ func (p *pool) linkTo(id peer.ID) (c call, changed <-chan struct{}) {
 	if r := p.find(id); r != nil && r.ready() {
 		c = call{replica: r, link: r.link, began: time.Now()}
 	}
-	return c, p.changed
+	return c, p.changed.Next()
 }
 
 func (s sharedPicker) Pick(conns map[peer.ID]balancing.ConnState, deadline time.Time) balancing.Choice {
@@ -69,7 +69,7 @@ func (s sharedPicker) Pick(conns map[peer.ID]balancing.ConnState, deadline time.
 		return slices.ContainsFunc(p.picker.Replicas, func(r *replica) bool { return r.Active() && conns[r.id] == state })
 	}
 	if (p.picker.Affinity || !anyActive(balancing.Ready)) && anyActive(balancing.Pending) {
-		return balancing.Choice{Retry: p.changed}
+		return balancing.Choice{Retry: p.changed.Next()}
 	}
 	// A replica that is down gets no call, but the picker may wait for it.
 	c, ok := p.startCall(deadline, func(r *replica) bool { return r.Down || conns[r.id] == balancing.Ready })
@@ -80,7 +80,7 @@ func (s sharedPicker) Pick(conns map[peer.ID]balancing.ConnState, deadline time.
 		return (r.ready() && conns[r.id] != balancing.Broken) || r.state() == Connecting
 	}
 	if slices.ContainsFunc(p.picker.Replicas, expected) {
-		return balancing.Choice{Retry: p.changed}
+		return balancing.Choice{Retry: p.changed.Next()}
 	}
 	return balancing.Choice{}
 }

@@ -105,7 +105,7 @@ func (p *pool) view() (view, <-chan struct{}) {
 	if err := cmp.Or(p.lookupErr, p.watchErr); len(v.replicas) == 0 && err != nil {
 		v.err = opError("watch", Addr{Service: p.name}, err)
 	}
-	return v, p.changed
+	return v, p.changed.Next()
 }
 
 // avoidedTexts explains the reasons of package replicas.

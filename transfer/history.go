@@ -48,7 +48,7 @@ func (h *History) with(name string, f func(*performance)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.sources == nil {
-		h.sources, _ = lru.New[string, *performance](maxHistory) // The size is valid.
+		h.sources = lru.MustNew[string, *performance](maxHistory)
 	}
 	p, ok := h.sources.Get(name)
 	if !ok {

@@ -33,7 +33,7 @@ type offer struct {
 	relay    *relay
 	items    []offeredItem
 	readBack func(item int, p []byte, offset int64) error // may be nil
-	changed  chan struct{}                                // closed at the next change; nil if none is awaited
+	changed  job.Broadcast
 	used     time.Time
 
 	unreadable atomic.Bool // waiting for readBack has been in vain
@@ -113,19 +113,8 @@ func (i *offeredItem) discard(match func(*relayedChunk) bool) {
 
 // unlock unlocks the relay after a change.
 func (o *offer) unlock() {
-	if o.changed != nil {
-		close(o.changed)
-		o.changed = nil
-	}
+	o.changed.Notify()
 	o.relay.mu.Unlock()
-}
-
-// nextChange returns a channel that the next change closes. The caller has locked the relay.
-func (o *offer) nextChange() <-chan struct{} {
-	if o.changed == nil {
-		o.changed = make(chan struct{})
-	}
-	return o.changed
 }
 
 // arrive offers the unverified start of a chunk. Several sources may be sending it.
@@ -240,7 +229,7 @@ func (r *relay) find(q request) (c *relayedChunk, later <-chan struct{}, load fu
 				return c, nil, nil
 			}
 		}
-		return nil, i.offer.nextChange(), nil
+		return nil, i.offer.changed.Next(), nil
 	}
 	if q.offset == lastChunk {
 		q.offset = lastOffset(i.Size)
@@ -252,7 +241,7 @@ func (r *relay) find(q request) (c *relayedChunk, later <-chan struct{}, load fu
 	case i.chunks[at.Offset] != nil:
 		return i.chunks[at.Offset], nil, nil
 	case i.awaits(at.Offset):
-		return nil, i.offer.nextChange(), nil
+		return nil, i.offer.changed.Next(), nil
 	case i.offer.readBack == nil || (at.Offset > 0 && at.State == State{}):
 		return nil, nil, nil
 	}
@@ -298,5 +287,5 @@ func (c *relayedChunk) snapshot() (relayedChunk, <-chan struct{}) {
 	if c.verified {
 		return *c, nil
 	}
-	return *c, o.nextChange()
+	return *c, o.changed.Next()
 }

@@ -26,8 +26,7 @@ func (c *session) sendRelayed(ctx context.Context, q request) (sent bool, err er
 		if stored == nil {
 			return false, nil
 		}
-		writeHeader(c.out, statusChunk, stored.Checkpoint)
-		_, err = c.out.Write(stored.data)
+		err = writeChunk(c.out, stored.Checkpoint, stored.data, nil)
 		putBuffer(stored.data)
 		return true, err
 	}
@@ -37,9 +36,7 @@ func (c *session) sendRelayed(ctx context.Context, q request) (sent bool, err er
 func (c *session) sendGrowing(ctx context.Context, chunk *relayedChunk) error {
 	now, later := chunk.snapshot()
 	if now.verified {
-		writeHeader(c.out, statusChunk, now.Checkpoint)
-		_, err := c.out.Write(now.data)
-		return err
+		return writeChunk(c.out, now.Checkpoint, now.data, nil)
 	}
 	writeHeader(c.out, statusArriving, now.Checkpoint)
 	for sent := 0; !now.wrong; now, later = chunk.snapshot() {

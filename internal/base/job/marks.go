@@ -7,6 +7,7 @@ type mark int
 
 const (
 	noQueuing mark = iota
+	deferrable
 	internal
 )
 
@@ -24,3 +25,13 @@ func AsInternal(ctx context.Context) context.Context { return context.WithValue(
 
 // IsInternal reports whether ctx is derived from AsInternal.
 func IsInternal(ctx context.Context) bool { return ctx.Value(internal) != nil }
+
+// Deferrable returns a context for datastore writes that are acknowledged to no one, and that the
+// next start would repeat. A datastore that cannot write may queue them and report success. It must
+// apply them before any later write; until then, reads do not see them.
+func Deferrable(ctx context.Context) context.Context {
+	return context.WithValue(ctx, deferrable, true)
+}
+
+// IsDeferrable reports whether ctx derives from a result of Deferrable.
+func IsDeferrable(ctx context.Context) bool { return ctx.Value(deferrable) != nil }

@@ -10,8 +10,8 @@ import (
 type Tracker struct {
 	mu      sync.Mutex
 	epoch   Task
-	running map[Task]int  // number of tasks that began in each epoch; no zero entries
-	ended   chan struct{} // if not nil, closed when an entry of running is deleted
+	running map[Task]int // number of tasks that began in each epoch; no zero entries
+	ended   Broadcast    // notified when an entry of running is deleted
 }
 
 // A Task is the result of Tracker.Begin.
@@ -37,10 +37,7 @@ func (t *Tracker) End(task Task) {
 		return
 	}
 	delete(t.running, task)
-	if t.ended != nil {
-		close(t.ended)
-		t.ended = nil
-	}
+	t.ended.Notify()
 }
 
 // Wait waits for the tasks that began before the call. If ctx is done first, it returns the number
@@ -50,21 +47,12 @@ func (t *Tracker) Wait(ctx context.Context) (running int) {
 	last := t.epoch
 	t.epoch++
 	t.mu.Unlock()
-	for {
-		running, ended := t.count(last)
-		if running == 0 || ctx.Err() != nil {
-			return running
-		}
-		select {
-		case <-ended:
-		case <-ctx.Done():
-		}
-	}
+	t.ended.Await(ctx, func() bool { return t.count(last) == 0 })
+	return t.count(last)
 }
 
-// count returns the number of running tasks from the epochs up to last, and a channel that is
-// closed when that number may have become zero.
-func (t *Tracker) count(last Task) (running int, ended <-chan struct{}) {
+// count returns the number of running tasks from the epochs up to last.
+func (t *Tracker) count(last Task) (running int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for epoch, n := range t.running {
@@ -72,8 +60,5 @@ func (t *Tracker) count(last Task) (running int, ended <-chan struct{}) {
 			running += n
 		}
 	}
-	if t.ended == nil {
-		t.ended = make(chan struct{})
-	}
-	return running, t.ended
+	return running
 }

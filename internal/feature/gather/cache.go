@@ -35,11 +35,7 @@ const computeTimeout = 10 * time.Second
 
 // NewCache returns an empty cache of up to size results. size must be positive.
 func NewCache[T any](size int) *Cache[T] {
-	results, err := lru.New[string, *result[T]](size)
-	if err != nil {
-		panic(err)
-	}
-	return &Cache[T]{group: job.NewGroup(), results: results, running: make(map[string]*result[T])}
+	return &Cache[T]{group: job.NewGroup(), results: lru.MustNew[string, *result[T]](size), running: make(map[string]*result[T])}
 }
 
 // Stop cancels running computations and waits for them. Later calls of Get start no new ones.

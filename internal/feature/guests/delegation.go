@@ -69,9 +69,8 @@ func (d *Delegation) Sync(ctx context.Context, list iter.Seq2[idspace.ID, error]
 	}
 	defer d.syncMu.Unlock()
 	s := d.service
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := job.WithCancelOf(ctx, s.group.Context()) // Abort if the node leaves or drains.
 	defer cancel()
-	defer context.AfterFunc(s.group.Context(), cancel)() // Abort if the node leaves or drains.
 
 	// Update the set before publishing: a node that finds a pointer queries it right away.
 	if err := d.objects.replace(list); err != nil {
@@ -80,7 +79,7 @@ func (d *Delegation) Sync(ctx context.Context, list iter.Seq2[idspace.ID, error]
 	objects = int(d.objects.listed)
 	err = d.objects.sweep(func(dropped []idspace.ID) error { return s.withdraw(ctx, dropped, nil) })
 	if objects == 0 {
-		return 0, errors.Join(err, s.publisher.UnpublishVolatile(ctx, "unpublish", s.peerKey(DelegateApp, d.peer)))
+		return 0, errors.Join(err, s.publisher.UnpublishVolatile(ctx, "unpublish", peerKey(DelegateApp, d.peer)))
 	}
 	return objects, errors.Join(err, s.publishPeers(ctx, DelegateApp, []peer.ID{d.peer}), s.publishContent(ctx, d.objects.inOrder()))
 }

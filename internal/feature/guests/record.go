@@ -60,22 +60,27 @@ type payload struct {
 
 // Open decodes a record, and verifies its signature and validity period.
 func Open(signed *wire.GuestWord, now time.Time) (r Record, err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("%w: %w", ErrInvalidRecord, err)
+		}
+	}()
 	if len(signed.Payload) > MaxRecordSize {
-		return r, fmt.Errorf("%w: %d bytes, at most %d allowed", ErrInvalidRecord, len(signed.Payload), MaxRecordSize)
+		return r, fmt.Errorf("%d bytes, at most %d allowed", len(signed.Payload), MaxRecordSize)
 	}
 	if !validProtocol.MatchString(signed.Protocol) {
-		return r, fmt.Errorf("%w: the protocol must have up to 63 letters, digits, '.', '_', '/' and '-'", ErrInvalidRecord)
+		return r, errors.New("the protocol must have up to 63 letters, digits, '.', '_', '/' and '-'")
 	}
 	var p payload
 	if err := json.Unmarshal(signed.Payload, &p); err != nil {
-		return r, fmt.Errorf("%w: %w", ErrInvalidRecord, err)
+		return r, err
 	}
 	if err := input.CheckPeerID(p.ID); err != nil {
-		return r, fmt.Errorf("%w: %w", ErrInvalidRecord, err)
+		return r, err
 	}
 	r.Signed = signed
 	if r.Peer.ID, err = peer.Decode(p.ID); err != nil {
-		return r, fmt.Errorf("%w: %w", ErrInvalidRecord, err)
+		return r, err
 	}
 	if p.Delegate != "" {
 		r.Delegate, err = p.verifyDelegation(r.Peer.ID, signed)
@@ -83,12 +88,12 @@ func Open(signed *wire.GuestWord, now time.Time) (r Record, err error) {
 		err = verify(r.Peer.ID, signed)
 	}
 	if err != nil {
-		return r, fmt.Errorf("%w: %w", ErrInvalidRecord, err)
+		return r, err
 	}
 	r.Made = time.UnixMilli(p.Timestamp)
 	r.Until = r.Made.Add(min(time.Duration(p.AdvisoryTTL), MaxTTL))
 	if r.Made.After(now.Add(maxClockSkew)) || !r.Until.After(now) {
-		return r, fmt.Errorf("%w: it was signed at %v, for %v", ErrInvalidRecord, r.Made.UTC(), time.Duration(p.AdvisoryTTL))
+		return r, fmt.Errorf("it was signed at %v, for %v", r.Made.UTC(), time.Duration(p.AdvisoryTTL))
 	}
 	return r, r.read(&p)
 }
@@ -110,15 +115,15 @@ func (r *Record) read(p *payload) error {
 	if !r.Delegate.IsZero() {
 		p.Keys = nil
 	} else if len(p.Keys) == 0 {
-		return fmt.Errorf("%w: it lists no content", ErrInvalidRecord)
+		return errors.New("it lists no content")
 	}
 	for _, text := range p.Keys {
 		if err := input.CheckIdentifier(text); err != nil {
-			return fmt.Errorf("%w: %w", ErrInvalidRecord, err)
+			return err
 		}
 		c, err := cid.Decode(text)
 		if err != nil {
-			return fmt.Errorf("%w: %w", ErrInvalidRecord, err)
+			return err
 		}
 		r.GUIDs = append(r.GUIDs, idspace.Hash(c.Hash()))
 	}

@@ -182,7 +182,7 @@ func (s *Service) publishContent(ctx context.Context, guids iter.Seq[idspace.ID]
 func (s *Service) publishPeers(ctx context.Context, app string, peers []peer.ID) (errs error) {
 	var keys []pointers.Key
 	for _, p := range peers {
-		keys = append(keys, s.peerKey(app, p))
+		keys = append(keys, peerKey(app, p))
 	}
 	_, unserved := s.publisher.SplitServed(keys)
 	for _, key := range unserved {
@@ -191,7 +191,7 @@ func (s *Service) publishPeers(ctx context.Context, app string, peers []peer.ID)
 	return errs
 }
 
-func (s *Service) peerKey(app string, p peer.ID) pointers.Key {
+func peerKey(app string, p peer.ID) pointers.Key {
 	return pointers.Key{GUID: overlay.IDOf(p), App: app}
 }
 
@@ -199,7 +199,7 @@ func (s *Service) peerKey(app string, p peer.ID) pointers.Key {
 // still provides them.
 func (s *Service) withdraw(ctx context.Context, guids []idspace.ID, peers []peer.ID) (errs error) {
 	for _, p := range peers {
-		errs = errors.Join(errs, s.publisher.UnpublishVolatile(ctx, "unpublish", s.peerKey(overlay.PeerApp, p)))
+		errs = errors.Join(errs, s.publisher.UnpublishVolatile(ctx, "unpublish", peerKey(overlay.PeerApp, p)))
 	}
 	return errors.Join(errs, hosted.Withdraw(ctx, s.publisher, "unpublish", publisher.ProvidersApp, guids))
 }

@@ -56,7 +56,7 @@ type Service struct {
 
 // New returns a Service.
 func New(n *overlay.Node, p *providers.Service) *Service {
-	expected, _ := lru.New[pointers.Key, expectation](maxExpectations) // Fails only for a size below 1.
+	expected := lru.MustNew[pointers.Key, expectation](maxExpectations)
 	return &Service{
 		node: n, providers: p, expected: expected, send: n.SendTo, group: job.NewGroup(), changed: job.NewSignal(),
 		watches: map[uint64]*watch{}, subscriptions: map[idspace.ID]map[subscriber]*subscription{},
@@ -108,12 +108,9 @@ func (s *Service) Refresh() {
 
 // NeighborChanged reports that a neighbor has joined, gone or restarted. It does not block.
 func (s *Service) NeighborChanged(neighbor idspace.ID) {
+	s.AnyPointerChanged()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.count > 0 {
-		s.rescan = true
-		s.changed.Notify()
-	}
 	for _, w := range s.watches {
 		for i := range w.roots {
 			// Notifications to a client may have been lost with its router.
