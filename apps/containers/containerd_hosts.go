@@ -152,12 +152,14 @@ func readHostDir(t *tree, dir string) (d hostDir, err error) {
 		return d, err
 	}
 	d.hostsFile, d.invalid = parseHosts(d.text)
-	for _, settings := range append([]hostSettings{d.hostSettings}, mapValues(d.Hosts, d.order)...) {
-		for _, c := range settings.Capabilities {
-			d.referrers = d.referrers || strings.EqualFold(c, "referrers")
-			if !slices.Contains([]string{"pull", "resolve", "push", "referrers"}, strings.ToLower(c)) {
-				d.invalid = fmt.Errorf("unknown capability %q", c)
-			}
+	capabilities := slices.Clone(d.Capabilities)
+	for _, host := range d.order {
+		capabilities = append(capabilities, d.Hosts[host].Capabilities...)
+	}
+	for _, c := range capabilities {
+		d.referrers = d.referrers || strings.EqualFold(c, "referrers")
+		if !slices.Contains([]string{"pull", "resolve", "push", "referrers"}, strings.ToLower(c)) {
+			d.invalid = fmt.Errorf("unknown capability %q", c)
 		}
 	}
 	names, err := t.list(dir)
@@ -174,13 +176,6 @@ func readHostDir(t *tree, dir string) (d hostDir, err error) {
 		}
 	}
 	return d, err
-}
-
-func mapValues[V any](m map[string]V, keys []string) (values []V) {
-	for _, key := range keys {
-		values = append(values, m[key])
-	}
-	return values
 }
 
 // sources returns the endpoints that containerd pulls from, in order, without those that this
@@ -256,7 +251,7 @@ func (d hostDir) withMirror(mirror string) ([]byte, error) {
 // as containerd does. The mirror finds *.crt files in the standard directories by itself.
 func (d hostDir) missingSettings() (keys []string) {
 	standard := slices.Contains(defaultHostsDirs, path.Dir(d.dir))
-	for _, settings := range append([]hostSettings{d.hostSettings}, d.ownHosts()...) {
+	for _, settings := range []hostSettings{d.hostSettings, d.Hosts["https://"+d.registry]} {
 		if settings.CA != nil && (len(d.cas) == 0 || !standard) {
 			keys = append(keys, "ca")
 		}
@@ -272,14 +267,6 @@ func (d hostDir) missingSettings() (keys []string) {
 	}
 	slices.Sort(keys)
 	return slices.Compact(keys)
-}
-
-// ownHosts returns the settings of the host that is the registry itself, if there is one.
-func (d hostDir) ownHosts() []hostSettings {
-	if settings, ok := d.Hosts["https://"+d.registry]; ok {
-		return []hostSettings{settings}
-	}
-	return nil
 }
 
 // unlistedCertificates returns the certificate files that were added after the installation, and

@@ -66,9 +66,10 @@ type entry struct {
 
 // New returns an empty Directory. The caller must close it.
 func New(o Overlay) *Directory {
-	entries, _ := lru.New[tapestry.ID, *entry](maxEntries) // The sizes are valid.
-	endpoints, _ := lru.New[endpoint, *entry](maxEntries)
-	return &Directory{overlay: o, jobs: job.NewGroup(), queries: semaphore.NewWeighted(maxQueries), entries: entries, endpoints: endpoints}
+	return &Directory{
+		overlay: o, jobs: job.NewGroup(), queries: semaphore.NewWeighted(maxQueries),
+		entries: lru.MustNew[tapestry.ID, *entry](maxEntries), endpoints: lru.MustNew[endpoint, *entry](maxEntries),
+	}
 }
 
 // Close cancels the queries and waits for them.

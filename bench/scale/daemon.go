@@ -33,7 +33,7 @@ type daemon struct {
 type status struct {
 	Ready    bool
 	Pointers int
-	Store    struct{ Memory, Used float64 }
+	Store    struct{ Memory float64 }
 	Resume   struct{ Left int }
 }
 

@@ -2,6 +2,7 @@ package archtest
 
 import (
 	"go/ast"
+	"go/types"
 	"strings"
 )
 
@@ -28,13 +29,13 @@ func packageDocs(t *Tree) (found []Finding) {
 		case len(documented) > 1:
 			found = append(found, t.find(documented[1], documented[1].Doc, "directory %s has a second package doc", d.Path))
 		default:
-			found = append(found, t.packageDoc(d, documented[0])...)
+			found = append(found, t.packageDoc(documented[0])...)
 		}
 	}
 	return found
 }
 
-func (t *Tree) packageDoc(d *Folder, f *File) (found []Finding) {
+func (t *Tree) packageDoc(f *File) (found []Finding) {
 	begin, text := "Package "+f.Name.Name+" ", f.Doc.Text()
 	if f.Name.Name == "main" {
 		begin = "Command "
@@ -129,19 +130,6 @@ func exportedBare(decl *ast.GenDecl, spec ast.Spec) string {
 
 // receiver returns the name of a method's receiver type.
 func receiver(decl *ast.FuncDecl) string {
-	e := decl.Recv.List[0].Type
-	for {
-		switch inner := e.(type) {
-		case *ast.StarExpr:
-			e = inner.X
-		case *ast.IndexExpr:
-			e = inner.X
-		case *ast.IndexListExpr:
-			e = inner.X
-		case *ast.Ident:
-			return inner.Name
-		default:
-			return ""
-		}
-	}
+	name, _, _ := strings.Cut(types.ExprString(decl.Recv.List[0].Type), "[")
+	return strings.TrimPrefix(name, "*")
 }

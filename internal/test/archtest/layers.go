@@ -2,6 +2,7 @@ package archtest
 
 import (
 	"path"
+	"slices"
 	"strings"
 )
 
@@ -192,13 +193,13 @@ func (r Package) mayImport(to Package) string {
 		return ""
 	case r.Path == to.Path:
 		return ""
-	case to.Kind == TestOnly && contains(r.Only, to.Path):
+	case to.Kind == TestOnly && slices.Contains(r.Only, to.Path):
 		return ""
 	case to.Kind == TestOnly:
 		return "is support for tests"
 	case to.Kind == Tool:
 		return "is a tool"
-	case len(r.Only) > 0 && !contains(r.Only, to.Path):
+	case len(r.Only) > 0 && !slices.Contains(r.Only, to.Path):
 		return "is not for " + r.Path + ": it may see " + strings.Join(r.Only, ", ") + " alone"
 	case to.Layer > r.Layer:
 		return "is above"
@@ -206,13 +207,4 @@ func (r Package) mayImport(to Package) string {
 		return "is beside: strangers to each other"
 	}
 	return ""
-}
-
-func contains(list []string, s string) bool {
-	for _, have := range list {
-		if have == s {
-			return true
-		}
-	}
-	return false
 }

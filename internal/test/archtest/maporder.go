@@ -6,6 +6,7 @@ import (
 	"go/types"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"golang.org/x/tools/go/packages"
 )
@@ -22,9 +23,7 @@ func mapOrder(t *Tree) (found []Finding) {
 		}
 		name := filepath.Join(t.Dir, filepath.FromSlash(f.Path))
 		files[name] = f
-		if len(patterns) == 0 || patterns[len(patterns)-1] != "./"+d.Path {
-			patterns = append(patterns, "./"+d.Path)
-		}
+		patterns = append(patterns, "./"+d.Path)
 	})
 	if len(patterns) == 0 {
 		return nil
@@ -34,7 +33,7 @@ func mapOrder(t *Tree) (found []Finding) {
 		Dir:  t.Dir,
 		Env:  append(os.Environ(), "GOWORK=off"),
 		Fset: t.fset,
-	}, patterns...)
+	}, slices.Compact(patterns)...)
 	if err != nil {
 		return []Finding{{Path: "go.mod", Line: 1, Text: err.Error()}}
 	}

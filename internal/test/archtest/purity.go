@@ -3,7 +3,7 @@ package archtest
 import (
 	"go/ast"
 	"go/token"
-	"strings"
+	"slices"
 )
 
 // forbiddenImports lists the packages that the core must not import, including their subpackages.
@@ -53,15 +53,7 @@ func purity(t *Tree) (found []Finding) {
 }
 
 func isForbidden(imported string) bool {
-	if allowedImports[imported] {
-		return false
-	}
-	for _, c := range forbiddenImports {
-		if imported == c || strings.HasPrefix(imported, c+"/") {
-			return true
-		}
-	}
-	return false
+	return !allowedImports[imported] && slices.ContainsFunc(forbiddenImports, func(c string) bool { return within(imported, c) })
 }
 
 func impure(names map[string]string, n ast.Node) string {
@@ -85,7 +77,7 @@ func impure(names map[string]string, n ast.Node) string {
 }
 
 func impureName(imported, name string) string {
-	if contains(forbiddenNames[imported], name) || (imported == "math/rand/v2" && !seededRandNames[name]) {
+	if slices.Contains(forbiddenNames[imported], name) || (imported == "math/rand/v2" && !seededRandNames[name]) {
 		return imported + "." + name
 	}
 	return ""

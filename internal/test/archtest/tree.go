@@ -1,6 +1,7 @@
 package archtest
 
 import (
+	"cmp"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -223,10 +224,7 @@ func calledFrom(names map[string]string, e ast.Expr) (imported, name string) {
 
 func sorted(all []Finding) []Finding {
 	slices.SortFunc(all, func(a, b Finding) int {
-		if a.Path != b.Path {
-			return strings.Compare(a.Path, b.Path)
-		}
-		return a.Line - b.Line
+		return cmp.Or(strings.Compare(a.Path, b.Path), a.Line-b.Line)
 	})
 	return all
 }

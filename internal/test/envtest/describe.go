@@ -35,10 +35,33 @@ func (e *Env) describeLocal(m env.Local) string {
 		return "settle by " + e.List(m.By)
 	case *env.Withdrawn:
 		return "withdrawn"
-	case *env.Missed, *env.Unheard, *env.Ranked, *env.Heard, *env.Up, *env.Suspect, *env.Down:
-		return e.describeLiveness(m)
+	case *env.Up:
+		return "up " + e.Of(m.Peer)
+	case *env.Suspect:
+		return "suspect " + e.Of(m.Peer)
+	case *env.Down:
+		return fmt.Sprintf("down %s %v", e.Of(m.Peer), m.Why.State())
+	case *env.Missed:
+		return "missed " + e.Of(m.Peer)
+	case *env.Unheard:
+		return "unheard " + e.Of(m.Peer)
+	case *env.Ranked:
+		return "ranked " + e.Of(m.Peer)
+	case *env.Heard:
+		return fmt.Sprintf("heard %s %v", e.Of(m.Peer), m.RTT)
+	case *env.BackpointerAdded:
+		return "pointed " + e.Of(m.Peer)
+	case *env.Use:
+		if m.Unlinked {
+			return "unlinked " + e.Of(m.Peer)
+		}
+		return fmt.Sprintf("use %s %s protect=%v", e.Of(m.Peer), m.Use.Name(), m.Protect)
+	case *env.Verdict:
+		return fmt.Sprintf("verdict %s alive=%v refused=%v rtt=%v", e.Of(m.Peer), m.Alive, m.Refused, m.RTT)
+	case *env.Changed:
+		return fmt.Sprintf("changed added=%s removed=%s dead=%s", e.List(m.Added), e.List(m.Removed), e.List(m.Dead))
 	}
-	return e.describeNeighborhood(m)
+	return e.describeInsertion(m)
 }
 
 // describeInsertion formats the local messages about joining and leaving nodes.
@@ -70,46 +93,6 @@ func (e *Env) describeInsertion(m env.Local) string {
 		return "released " + e.Of(m.Peer)
 	}
 	return fmt.Sprintf("%T", m)
-}
-
-// describeLiveness formats the local messages of the failure detector and the router about the
-// liveness of neighbors.
-func (e *Env) describeLiveness(m env.Local) string {
-	switch m := m.(type) {
-	case *env.Up:
-		return "up " + e.Of(m.Peer)
-	case *env.Suspect:
-		return "suspect " + e.Of(m.Peer)
-	case *env.Down:
-		return fmt.Sprintf("down %s %v", e.Of(m.Peer), m.Why.State())
-	case *env.Missed:
-		return "missed " + e.Of(m.Peer)
-	case *env.Unheard:
-		return "unheard " + e.Of(m.Peer)
-	case *env.Ranked:
-		return "ranked " + e.Of(m.Peer)
-	case *env.Heard:
-		return fmt.Sprintf("heard %s %v", e.Of(m.Peer), m.RTT)
-	}
-	return fmt.Sprintf("%T", m)
-}
-
-// describeNeighborhood formats the remaining local messages of routing, heartbeat and membership.
-func (e *Env) describeNeighborhood(m env.Local) string {
-	switch m := m.(type) {
-	case *env.BackpointerAdded:
-		return "pointed " + e.Of(m.Peer)
-	case *env.Use:
-		if m.Unlinked {
-			return "unlinked " + e.Of(m.Peer)
-		}
-		return fmt.Sprintf("use %s %s protect=%v", e.Of(m.Peer), m.Use.Name(), m.Protect)
-	case *env.Verdict:
-		return fmt.Sprintf("verdict %s alive=%v refused=%v rtt=%v", e.Of(m.Peer), m.Alive, m.Refused, m.RTT)
-	case *env.Changed:
-		return fmt.Sprintf("changed added=%s removed=%s dead=%s", e.List(m.Added), e.List(m.Removed), e.List(m.Dead))
-	}
-	return e.describeInsertion(m)
 }
 
 func (e *Env) describeDelivery(d env.Delivery) string {

@@ -1,21 +1,22 @@
 package regret
 
 import (
-	"container/heap"
+	"slices"
+	"sort"
 	"time"
 )
 
 // A Schedule runs functions in the order of their virtual times. The zero value is ready to use.
 type Schedule struct {
 	Now    time.Duration
-	events events
-	added  int
+	events []event // in the order in which they run
 }
 
 // After schedules f. Functions with equal times run in the order in which they were added.
 func (s *Schedule) After(delay time.Duration, f func()) {
-	s.added++
-	heap.Push(&s.events, &event{at: s.Now + delay, number: s.added, run: f})
+	at := s.Now + delay
+	i := sort.Search(len(s.events), func(i int) bool { return s.events[i].at > at })
+	s.events = slices.Insert(s.events, i, event{at, f})
 }
 
 // Run starts each call at its time, and returns when nothing is left to do. It passes every step
@@ -32,31 +33,14 @@ func (s *Schedule) Run(calls []Call, start func(Call), advance func(time.Duratio
 			calls = calls[1:]
 			continue
 		}
-		next := heap.Pop(&s.events).(*event)
+		next := s.events[0]
+		s.events = s.events[1:]
 		step(next.at)
 		next.run()
 	}
 }
 
 type event struct {
-	at     time.Duration
-	number int
-	run    func()
-}
-
-// events implements heap.Interface.
-type events []*event
-
-func (e events) Len() int      { return len(e) }
-func (e events) Swap(i, j int) { e[i], e[j] = e[j], e[i] }
-func (e *events) Push(x any)   { *e = append(*e, x.(*event)) }
-
-func (e events) Less(i, j int) bool {
-	return e[i].at < e[j].at || (e[i].at == e[j].at && e[i].number < e[j].number)
-}
-
-func (e *events) Pop() any {
-	last := (*e)[len(*e)-1]
-	*e = (*e)[:len(*e)-1]
-	return last
+	at  time.Duration
+	run func()
 }

@@ -256,18 +256,14 @@ func (s *cluster) clients(o object) []*member {
 	return living(s.nodes)
 }
 
-func (s *cluster) progress(stage string, done, total int) {
-	if s.cfg.Progress != nil {
-		s.cfg.Progress(stage, done, total)
-	}
-}
-
 // advance adds more to the progress of the current stage. It is safe for concurrent use.
 func (s *cluster) advance(stage string, more, total int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.done += more
-	s.progress(stage, s.done, total)
+	if s.cfg.Progress != nil {
+		s.cfg.Progress(stage, s.done, total)
+	}
 }
 
 // close stops all hosts and the network.
