@@ -87,7 +87,7 @@ func newTappedOverlay(t *testing.T, opts ...tapestry.Option) *tappedOverlay {
 			t.Fatal(err)
 		}
 	}
-	time.Sleep(nodetest.SettleTime)
+	time.Sleep(nodetest.SettleTime) // bubble: virtual time of the calling test
 	return o
 }
 

@@ -151,6 +151,9 @@ func isAtEnd(r *bufio.Reader) bool {
 // hash has a column of its own.
 var joinedHash = regexp.MustCompile(`#.*` + hashLike + `|\S[ \t,;|"].*` + hashLike + `[ \t,;|"]+\S`)
 
+// checksumLine matches the output of sha256sum and its relatives.
+var checksumLine = regexp.MustCompile(`^\\?[[:xdigit:]]{40,} [ *]`)
+
 // hashLike matches the end of a hash in hex, of a CID, or of a SHA-256 in base64.
 const hashLike = `([[:xdigit:]]{40}|[[:alnum:]]{46}|sha256-[\w+/=-]{43,44})`
 
@@ -164,6 +167,8 @@ func (n naming) parseLine(line string) (object, error) {
 	switch {
 	case trimmed == "" || line == ".": // find prints its starting point.
 		return object{}, nil
+	case n.isPath(line) && checksumLine.MatchString(line):
+		return object{}, errors.New("it is a checksum with a name, but the request has ?paths=true; send only the names, or omit that")
 	case n.isPath(line) && strings.Contains(line, " "+stores.PathPrefix):
 		return object{}, fmt.Errorf("%w %s may be several; want one object per line", stores.ErrOddPath, input.Excerpt(line))
 	case n.isPath(line):

@@ -60,7 +60,7 @@ func ParseAddr(s string) (Addr, error) {
 
 // Names returns the sorted names of the overlay's services. It queries every node, so it suits
 // tools rather than a request path. If some nodes do not respond in time, or this one may be cut
-// off, it returns the names that it has found and [tapestry.ErrIncomplete].
+// off (docs/absence.md), it returns the names that it has found and [tapestry.ErrIncomplete].
 func Names(ctx context.Context, node *tapestry.Node) ([]string, error) {
 	all, err := node.Gather(ctx, tapestry.Everybody, endpoint.App, nil)
 	if err == nil && all.Failed > 0 {

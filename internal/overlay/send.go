@@ -54,7 +54,7 @@ func (n *Node) SendToObject(ctx context.Context, req *env.SendRequest) (Delivery
 	return n.deliveryOf(op, req, out, err)
 }
 
-// reconnect reports whether it has met a server that a private message could not reach without that.
+// reconnect meets a server that has not been met, and reports whether that has worked.
 func (n *Node) reconnect(ctx context.Context, server idspace.ID) bool {
 	return !server.IsZero() && !n.P2P.HasMet(server) && n.meet(ctx, server) == nil && n.P2P.HasMet(server)
 }

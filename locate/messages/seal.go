@@ -93,7 +93,7 @@ func (c *Carrier) sealFor(s *send, to idspace.ID) seal {
 }
 
 // mustGoDirect reports whether the current attempt is private, but could not be sealed. Its
-// polls and its cancellation then go directly too, because the call number gives access to the reply.
+// polls and its cancellation then go directly too, because its number gives access to the reply.
 func (c *Carrier) mustGoDirect(s *send) bool {
 	return s.Private && s.seal.box == nil && s.destination() != c.cfg.Self && !s.destination().IsZero()
 }

@@ -3,6 +3,7 @@ package ldbstore
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -15,7 +16,6 @@ import (
 	leveldb "github.com/ipfs/go-ds-leveldb"
 	goleveldb "github.com/syndtr/goleveldb/leveldb"
 	ldberrors "github.com/syndtr/goleveldb/leveldb/errors"
-	"github.com/syndtr/goleveldb/leveldb/journal"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -36,10 +36,15 @@ type levelDB struct {
 	querier
 }
 
-// Close implements io.Closer.
+// probeKey is never set, so deleting it is a write without an effect.
+var probeKey = datastore.NewKey("/probe")
+
+// Close implements io.Closer. It adds a record to the log, so that damage to the last real one does
+// not pass for a crash.
 func (d *levelDB) Close() error {
 	d.closeMu.Lock()
 	defer d.closeMu.Unlock()
+	_ = d.Delete(context.Background(), probeKey) // Nothing is lost without it.
 	return d.Datastore.Close()
 }
 
@@ -106,23 +111,33 @@ func checkLogs(disk storage.Storage) error {
 	return nil
 }
 
-// hasGap does the work of checkLogs for one log, which it closes.
+// The blocks of a log consist of chunks. A chunk's header has a checksum, a length and a type.
+const (
+	logBlockSize    = 32 << 10
+	chunkHeaderSize = 7
+	firstChunk      = 2 // This type and the one below it begin a record.
+)
+
+// hasGap does the work of checkLogs for one log, which it closes. LevelDB's own reader would skip
+// the rest of a damaged block, which may be the whole log.
 func hasGap(log io.ReadCloser) bool {
 	defer log.Close()
-	dropped := new(dropFlag)
-	records := journal.NewReader(log, dropped, false, true)
-	for {
-		r, err := records.Next()
+	damaged := false
+	for block := make([]byte, logBlockSize); ; {
+		n, err := io.ReadFull(log, block)
+		for b := block[:n]; len(b) >= chunkHeaderSize; {
+			size := chunkHeaderSize + int(binary.LittleEndian.Uint16(b[4:]))
+			isChunk := b[6] >= 1 && b[6] <= 4 && size <= len(b) && util.NewCRC(b[6:size]).Value() == binary.LittleEndian.Uint32(b)
+			if !isChunk {
+				damaged = true
+				size = 1
+			} else if damaged && b[6] <= firstChunk {
+				return true
+			}
+			b = b[size:]
+		}
 		if err != nil {
 			return false
 		}
-		if _, err := io.Copy(io.Discard, r); err == nil && *dropped {
-			return true
-		}
 	}
 }
-
-type dropFlag bool
-
-// Drop implements journal.Dropper.
-func (d *dropFlag) Drop(error) { *d = true }

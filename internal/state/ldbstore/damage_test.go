@@ -29,6 +29,17 @@ func fillStore(t *testing.T) string {
 	return dir
 }
 
+// fillAndCrash is like fillStore, but leaves the log as a crash would.
+func fillAndCrash(t *testing.T) string {
+	dir := fillStore(t)
+	paths, _ := filepath.Glob(filepath.Join(dir, "*.log"))
+	info, err := os.Stat(paths[0])
+	must(t, err)
+	const closingRecord = chunkHeaderSize + 12 + 2 + 6 // the batch's header, the type and length, and the key
+	must(t, os.Truncate(paths[0], info.Size()-closingRecord))
+	return dir
+}
+
 // flipBit damages the only file that matches pattern. A negative offset counts from its end.
 func flipBit(t *testing.T, pattern string, offset int) {
 	paths, _ := filepath.Glob(pattern)
@@ -61,13 +72,15 @@ func TestDamagedTableEndsQueryWithError(t *testing.T) {
 }
 
 func TestDamagedLogIsRefusedUnlessTorn(t *testing.T) {
-	dir := fillStore(t)
-	flipBit(t, filepath.Join(dir, "*.log"), 2000)
-	if _, err := Open(dir, func(error) {}); !errors.Is(err, ErrDamaged) {
-		t.Errorf("a damaged first record: %v", err)
+	for _, offset := range []int{0, 4, 2000, -9000, -1000, -30} {
+		dir := fillStore(t)
+		flipBit(t, filepath.Join(dir, "*.log"), offset)
+		if _, err := Open(dir, func(error) {}); !errors.Is(err, ErrDamaged) {
+			t.Errorf("damage at %d after a clean stop: %v", offset, err)
+		}
 	}
 	for _, offset := range []int{-1, -9000} { // The last record spans two blocks.
-		dir = fillStore(t)
+		dir := fillAndCrash(t)
 		flipBit(t, filepath.Join(dir, "*.log"), offset)
 		s := mustOpen(t, dir)
 		if n := len(contents(t, s)); n != 90 {
@@ -87,7 +100,7 @@ func TestCrashedLogIsNoDamage(t *testing.T) {
 			return log
 		},
 	} {
-		dir := fillStore(t)
+		dir := fillAndCrash(t)
 		paths, _ := filepath.Glob(filepath.Join(dir, "*.log"))
 		log, err := os.ReadFile(paths[0])
 		must(t, err)

@@ -149,7 +149,7 @@ func (s *Store) AwaitStall(ctx context.Context) error {
 		case errStalled:
 			return err
 		case nil:
-			go s.Delete(ctx, datastore.NewKey("/probe")) // Err reports the outcome.
+			go s.Delete(ctx, probeKey) // Err reports the outcome.
 		}
 	}
 	return nil
