@@ -21,6 +21,7 @@ func TestPathHasOneSpelling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, longest := newStoreWorld(t, 1, 1), strings.Repeat("x", stores.MaxPath)
 		w.call(0, http.StatusOK, "PUT", storesPath+"a", `{"url": "http://a"}`)
+		w.call(0, http.StatusBadRequest, "PUT", storesPath+"a/objects?paths=true", strings.Repeat("ab", 32)+"  blobs/x\n")
 		w.call(0, http.StatusOK, "PUT", storesPath+"a/objects?paths=true", ".\r\n./p/g++ 1~é.deb\r\n@evil/%41?#\n"+longest+"\n")
 		s := serve(t, w.nodes[0], delegated.Config{Token: "secret", Origins: map[tapestry.AppID]string{tapestry.ProvidersApp: "http://origin/base/"}})
 		s.CheckRedirect = stayHere

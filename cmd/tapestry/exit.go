@@ -15,6 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/base/formats"
 	"github.com/tapestry-dolr/tapestry/internal/base/health"
 	"github.com/tapestry-dolr/tapestry/internal/feature/publisher/journal"
+	"github.com/tapestry-dolr/tapestry/internal/state/ldbstore"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
@@ -113,6 +114,9 @@ func (c *cli) hint(err error) string {
 	case control.Invalid:
 		return "other nodes reject this node's signed records: compare versions, and restart the daemon"
 	case control.Datastore:
+		if strings.Contains(err.Error(), ldbstore.ErrDamaged.Error()) { // It has its own advice.
+			return ""
+		}
 		return health.WriteFix(err) + "; if the datastore is corrupt, restore it, or move it away and publish again"
 	case control.NoHandler:
 		return "the receiver has no handler for this application; see --app"
