@@ -278,7 +278,7 @@ func TestShutdownWaitsToHandValuesOver(t *testing.T) {
 // Read repair copies a value between roots whose copies expire at slightly different times.
 func TestReadsDoNotKeepValueAlive(t *testing.T) {
 	withCluster(t, 5, func(t *testing.T, c *nodetest.Cluster) {
-		addToCounter(t, c.Live[0], 7)
+		check(t, c.Live[0].Routing().PutValue(t.Context(), "/test/key", []byte("value")))
 		expires := time.Now().Add(48 * time.Hour)
 		stopped := c.Live
 		for _, m := range stopped {
@@ -292,14 +292,16 @@ func TestReadsDoNotKeepValueAlive(t *testing.T) {
 		var readers sync.WaitGroup
 		for i, m := range c.Live {
 			readers.Go(func() {
-				for want := int64(7); time.Since(expires) < 5*time.Second; {
-					if got := addToCounter(t, m, 0); got != want && (time.Until(expires) > 5*time.Second || time.Since(expires) > 2*time.Second) {
-						t.Errorf("%v after its expiry, the counter is %d", time.Since(expires), got)
+				for want := "value"; time.Since(expires) < 5*time.Second; {
+					got, err := m.Routing().GetValue(t.Context(), "/test/key")
+					isRight := string(got) == want && (err == nil || errors.Is(err, routing.ErrNotFound))
+					if !isRight && (time.Until(expires) > 5*time.Second || time.Since(expires) > 2*time.Second) {
+						t.Errorf("%v after its expiry, the value is %q: %v", time.Since(expires), got, err)
 						return
 					}
 					sleep(time.Duration(10+3*i) * time.Millisecond)
 					if time.Now().After(expires) {
-						want = 0
+						want = ""
 					}
 				}
 			})
