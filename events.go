@@ -201,11 +201,9 @@ func (n *Node) eventOf(ev *env.NeighborChanged) any {
 // cannot block Close. After a timeout, the goroutine of emitEvents exits when that subscription
 // closes.
 func (b *eventEmitters) wait() {
-	timer := time.NewTimer(eventFlushTimeout)
-	defer timer.Stop()
 	select {
 	case <-b.done:
-	case <-timer.C:
+	case <-time.After(eventFlushTimeout):
 	}
 }
 

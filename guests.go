@@ -13,6 +13,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/feature/guests"
 	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
@@ -92,7 +93,7 @@ func (n *Node) Delegate(key crypto.PubKey) (*Delegation, error) {
 	}
 	id, err := peer.IDFromPublicKey(key)
 	if err != nil {
-		return nil, &OpError{Op: "delegate", Err: fmt.Errorf("%w: %w", ErrOption, err)}
+		return nil, &OpError{Op: "delegate", Err: overlay.OptionError(err)}
 	}
 	n.delegationsMu.Lock()
 	defer n.delegationsMu.Unlock()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/admission"
 	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/records"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
@@ -88,7 +89,7 @@ func ParseSeeds(seeds ...string) (SeedSource, error) {
 	for _, text := range seeds {
 		s, err := bootstrap.Parse(text)
 		if err != nil {
-			return nil, &OpError{Op: "parse seeds", Err: fmt.Errorf("%w: %w", ErrOption, err)}
+			return nil, &OpError{Op: "parse seeds", Err: overlay.OptionError(err)}
 		}
 		all.seeds = append(all.seeds, s)
 	}
@@ -299,7 +300,7 @@ func (n *Node) setSecrets(secrets []string) error {
 		}
 	}
 	if err := overlayOf(n).P2P.Credentials.SetSecrets(secrets); err != nil {
-		return fmt.Errorf("%w: %w", ErrOption, err)
+		return overlay.OptionError(err)
 	}
 	n.secrets = secrets
 	return nil
@@ -420,7 +421,7 @@ func WithAdmission(operators []peer.ID, certificate string, revoked func(admissi
 // immediately. If the new certificate is invalid, the node keeps the old one and returns an error.
 func (n *Node) RenewCertificate(certificate string) error {
 	if err := overlayOf(n).P2P.Credentials.RenewCertificate(certificate); err != nil {
-		return &OpError{Op: "renew certificate", Err: fmt.Errorf("%w: %w", ErrOption, err)}
+		return &OpError{Op: "renew certificate", Err: overlay.OptionError(err)}
 	}
 	return nil
 }

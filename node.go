@@ -112,7 +112,7 @@ func newNode(h host.Host, s settings) (*Node, error) {
 	}
 	n := &Node{stackSlot: stack.NewSlot(services, publicError), host: h, id: o.Self, settings: s, emitters: emitters}
 	n.delegations = map[peer.ID]*Delegation{}
-	n.plugin.unannounced, _ = lru.New[GUID, time.Time](s.limits.WithDefaults().Served) // The size is positive.
+	n.plugin.unannounced = lru.MustNew[GUID, time.Time](s.limits.WithDefaults().Served)
 	n.emitEvents()
 	n.trace(s.tracer)
 	services.Start()

@@ -18,6 +18,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/feature/access"
 	"github.com/tapestry-dolr/tapestry/internal/feature/fanout"
 	"github.com/tapestry-dolr/tapestry/internal/feature/guests"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/limits"
@@ -98,7 +99,7 @@ func (s *settings) apply(opts []Option) error {
 		errs = append(errs, o(s))
 	}
 	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("%w: %w", ErrOption, err)
+		return overlay.OptionError(err)
 	}
 	return nil
 }
@@ -364,7 +365,7 @@ func WithLimits(l Limits) Option {
 func HostOptions(maxLinks int) libp2p.Option {
 	return func(cfg *libp2p.Config) error {
 		if err := WithMaxLinks(maxLinks)(new(settings)); err != nil {
-			return &OpError{Op: "host options", Err: fmt.Errorf("%w: %w", ErrOption, err)}
+			return &OpError{Op: "host options", Err: overlay.OptionError(err)}
 		}
 		return cfg.Apply(limits.Managers(maxLinks), NATOptions())
 	}

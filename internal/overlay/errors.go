@@ -239,6 +239,9 @@ func DatastoreError(err error) error {
 	return fmt.Errorf("%w: %w", ErrDatastore, err)
 }
 
+// OptionError marks err, which is not nil, as an ErrOption.
+func OptionError(err error) error { return fmt.Errorf("%w: %w", ErrOption, err) }
+
 // CheckApp returns an error if the application ID is empty, too long or not valid UTF-8.
 func CheckApp(op string, key pointers.Key) error {
 	if key.App != "" && key.Valid() {

@@ -204,8 +204,7 @@ type decodedServer struct {
 }
 
 func newServerCache() serverCache {
-	entries, _ := lru.New[idspace.ID, *decodedServer](maxDecodedServers) // Fails only for a size below 1.
-	return serverCache{entries}
+	return serverCache{lru.MustNew[idspace.ID, *decodedServer](maxDecodedServers)}
 }
 
 // decode decodes r.Record, which must not be nil.

@@ -34,7 +34,7 @@ type lifecycle struct {
 
 	mu      sync.Mutex
 	facts   stateFacts
-	changed chan struct{} // closed and replaced when the state changes
+	changed job.Broadcast // notified when the state changes
 }
 
 // stateFacts are the inputs of the state.
@@ -44,7 +44,7 @@ type stateFacts struct {
 }
 
 func newLifecycle() *lifecycle {
-	return &lifecycle{ready: make(chan struct{}), closed: make(chan struct{}), joins: job.NewGroup(), changed: make(chan struct{})}
+	return &lifecycle{ready: make(chan struct{}), closed: make(chan struct{}), joins: job.NewGroup()}
 }
 
 // State returns the current state.
@@ -79,8 +79,7 @@ func (l *lifecycle) update(change func(*stateFacts)) {
 		next = StateJoining
 	}
 	if l.current.Swap(uint32(next)) != uint32(next) {
-		close(l.changed)
-		l.changed = make(chan struct{})
+		l.changed.Notify()
 	}
 	if l.facts.joined && !before.joined {
 		close(l.ready)
@@ -134,7 +133,7 @@ func (l *lifecycle) Await(ctx context.Context, done func(State) bool) State {
 	for {
 		l.mu.Lock()
 		s := l.State()
-		changed := l.changed
+		changed := l.changed.Next()
 		l.mu.Unlock()
 		if done(s) || ctx.Err() != nil {
 			return s

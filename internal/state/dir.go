@@ -40,7 +40,7 @@ var ErrNoKey = errors.New("no key yet: the daemon generates one at its first sta
 // lock. The directory may also hold files of the user.
 func Lock(dir string) (unlock func() error, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("state directory: %w", withAdvice(dir, err))
+		return nil, dirError(dir, err)
 	}
 	if err := checkNoForeignStore(dir); err != nil {
 		return nil, err
@@ -59,7 +59,7 @@ func lockDir(dir string) (unlock func() error, err error) {
 	lock := flock.New(filepath.Join(dir, lockFile))
 	switch locked, err := lock.TryLock(); {
 	case err != nil:
-		return nil, fmt.Errorf("state directory: %w", withAdvice(dir, err))
+		return nil, dirError(dir, err)
 	case !locked:
 		return nil, fmt.Errorf("state directory %s: %w", dir, ErrLocked)
 	}
@@ -183,7 +183,7 @@ func CreateKey(dir string) (crypto.PrivKey, error) {
 		return nil, err
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("state directory: %w", withAdvice(dir, err))
+		return nil, dirError(dir, err)
 	}
 	return OpenKey(dir)
 }
@@ -232,4 +232,8 @@ func writeFile(path string, data []byte) error {
 		return fmt.Errorf("state directory: %w", withAdvice(filepath.Dir(path), err))
 	}
 	return nil
+}
+
+func dirError(dir string, err error) error {
+	return fmt.Errorf("state directory: %w", withAdvice(dir, err))
 }

@@ -47,7 +47,7 @@ func formatsOf(dir string, written []byte, planned ...string) formats.Parts {
 func checkFormats(dir string, planned ...string) ([]byte, error) {
 	written, err := input.ReadBytes(filepath.Join(dir, formatsFile), input.MaxFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("state directory: %w", withAdvice(dir, err))
+		return nil, dirError(dir, err)
 	}
 	if isBlank(written) { // The datastore has stamps of its own.
 		written = nil
@@ -64,10 +64,9 @@ var stamping sync.Mutex
 
 // Stamp checks the directory's formats and updates formatsFile. It must run before anything
 // else in the directory is modified.
-func Stamp(dir string) error { return stamp(dir) }
-
-// stamp is like Stamp, but treats the planned files as if they existed.
-func stamp(dir string, planned ...string) error {
+//
+// It treats the planned files as if they existed.
+func Stamp(dir string, planned ...string) error {
 	stamping.Lock()
 	defer stamping.Unlock()
 	next, err := checkFormats(dir, planned...)

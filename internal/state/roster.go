@@ -40,7 +40,7 @@ func (s rosterStore) Load() ([]byte, error) { return input.ReadBytes(s.String(),
 
 func (s rosterStore) Save(b []byte) error {
 	return s.disk.do(func() error {
-		if err := stamp(s.dir, rosterFile); err != nil {
+		if err := Stamp(s.dir, rosterFile); err != nil {
 			return err
 		}
 		return writeFile(s.String(), b)

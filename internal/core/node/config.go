@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/tapestry-dolr/tapestry/heartbeat"
@@ -88,19 +89,11 @@ func (c Config) withDefaults() Config {
 	if c.Space == (idspace.Space{}) {
 		c.Space = idspace.Hex
 	}
-	if c.PerSlot == 0 {
-		c.PerSlot = 3
-	}
+	c.PerSlot = cmp.Or(c.PerSlot, 3)
 	c.Links = c.Links.WithDefaults()
-	if c.LeafSide == 0 {
-		c.LeafSide = min(8, max(2, c.Links.Cap/10))
-	}
-	if c.Roots == 0 {
-		c.Roots = 4
-	}
-	if c.Acks == 0 {
-		c.Acks = min(3, c.Roots)
-	}
+	c.LeafSide = cmp.Or(c.LeafSide, min(8, max(2, c.Links.Cap/10)))
+	c.Roots = cmp.Or(c.Roots, 4)
+	c.Acks = cmp.Or(c.Acks, min(3, c.Roots))
 	c.Heartbeat = c.Heartbeat.WithDefaults()
 	c.Routing = c.Routing.WithDefaults()
 	c.Membership = c.Membership.WithDefaults()

@@ -172,6 +172,3 @@ func (n *Node) Neighborhood(limit int) (records []*wire.SignedRecord) {
 
 // IsOwnOffer reports whether id is that of an offer of one of this node's own runs.
 func (n *Node) IsOwnOffer(id uint64) bool { return n.placement.IsOwnOffer(id) }
-
-// ServedCount returns the number of objects that this node publishes.
-func (n *Node) ServedCount() int { return n.served.Len() }

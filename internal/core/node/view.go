@@ -41,7 +41,6 @@ type View interface {
 	HasLostHalf(time.Duration) bool
 
 	// The objects of this node.
-	ServedCount() int
 	Published(from pointers.Key, limit int, wanted func(app string) bool) []pointers.Key
 	Publishes(pointers.Key) bool
 	IsPlaced(pointers.Key) bool

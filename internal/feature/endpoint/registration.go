@@ -80,7 +80,7 @@ func (r *Registration) unpublish() {
 	ctx, cancel := context.WithTimeout(r.endpoint.Jobs.Context(), withdrawTimeout)
 	defer cancel()
 	// Pointers that remain after a failure are harmless: this node refuses sessions, and they expire.
-	_ = r.endpoint.publisher.UnpublishVolatile(ctx, "unpublish", pointers.Key{GUID: GUID(r.name), App: App})
+	_ = r.endpoint.publisher.UnpublishVolatile(ctx, pointers.Key{GUID: GUID(r.name), App: App})
 }
 
 func (r *Registration) remove() {

@@ -89,8 +89,3 @@ func (s unresponsiveSet) has(id idspace.ID) bool {
 	at, _ := s.Peek(id)
 	return time.Since(at) < unresponsiveTTL
 }
-
-func newCache[K comparable, V any](size int) lru.Cache[K, V] {
-	c, _ := lru.New[K, V](size) // The sizes are positive.
-	return c
-}

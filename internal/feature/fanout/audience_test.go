@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/base/lru"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
@@ -35,7 +36,7 @@ func TestAudienceKeepsServersThatMayStillServe(t *testing.T) {
 
 func TestServerIsUnresponsiveUntilItExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, dead := unresponsiveSet{newCache[idspace.ID, time.Time](1)}, idspace.ID{1}
+		s, dead := unresponsiveSet{lru.MustNew[idspace.ID, time.Time](1)}, idspace.ID{1}
 		s.Add(dead, time.Now())
 		time.Sleep(unresponsiveTTL - 1)
 		if !s.has(dead) || s.has(idspace.ID{2}) {

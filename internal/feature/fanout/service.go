@@ -91,8 +91,8 @@ func Open(ctx context.Context, n Node, cfg Config) (*Service, error) {
 		return nil, overlay.DatastoreError(err)
 	}
 	return &Service{
-		group: job.NewGroup(), node: sender{n, semaphore.NewWeighted(maxSends)}, cfg: cfg, inbox: in, run: rand.Uint32(), last: newCache[object, audience](maxAudiences),
-		heard: newCache[messageKey, time.Time](maxStreams), unresponsive: unresponsiveSet{newCache[idspace.ID, time.Time](maxStreams)},
+		group: job.NewGroup(), node: sender{n, semaphore.NewWeighted(maxSends)}, cfg: cfg, inbox: in, run: rand.Uint32(), last: lru.MustNew[object, audience](maxAudiences),
+		heard: lru.MustNew[messageKey, time.Time](maxStreams), unresponsive: unresponsiveSet{lru.MustNew[idspace.ID, time.Time](maxStreams)},
 		outbox: map[object]*outStream{}, lines: map[stream]*line{}, queued: map[messageKey]*turn{}, room: maxQueuedBytes,
 		pushes: rate.NewLimiter(pushRate, pushRate), buffer: buffer{added: job.NewSignal(), streams: map[stream]*keptStream{}},
 
@@ -183,7 +183,7 @@ func (s *Service) Send(ctx context.Context, key pointers.Key, payload []byte) (R
 		servers:     make(map[idspace.ID]*recipient), handled: make(map[wire.ServerRef]bool),
 	}
 	if s.cfg.RepairTime < 2*repairInterval || !s.canKeep(m) {
-		d.unresponsive = unresponsiveSet{newCache[idspace.ID, time.Time](wire.MaxServers)} // No repair follows, so no server may be skipped.
+		d.unresponsive = unresponsiveSet{lru.MustNew[idspace.ID, time.Time](wire.MaxServers)} // No repair follows, so no server may be skipped.
 	}
 	if last, ok := s.last.Get(d.object); ok {
 		d.startWith(last)

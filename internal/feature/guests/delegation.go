@@ -82,7 +82,7 @@ func (d *Delegation) Sync(ctx context.Context, list iter.Seq2[idspace.ID, error]
 		return 0, err
 	}
 	if objects == 0 {
-		return 0, errors.Join(err, s.publisher.UnpublishVolatile(ctx, "unpublish", peerKey(DelegateApp, d.peer)))
+		return 0, errors.Join(err, s.publisher.UnpublishVolatile(ctx, peerKey(DelegateApp, d.peer)))
 	}
 	return objects, errors.Join(err, s.publishPeers(ctx, DelegateApp, []peer.ID{d.peer}), s.publishContent(ctx, d.objects.inOrder()))
 }

@@ -36,8 +36,7 @@ func (s *Service) monitor(ctx context.Context) {
 		s.group.Go(func() { s.dialNow(ctx, c.RemotePeer()) })
 	}}
 	defer s.node.Host.Notify(notifiee)()
-	ticker := time.NewTicker(dialInterval)
-	defer ticker.Stop()
+	ticker := time.Tick(dialInterval)
 	for ctx.Err() == nil {
 		var dials errgroup.Group
 		dials.SetLimit(maxConcurrentDials)
@@ -49,7 +48,7 @@ func (s *Service) monitor(ctx context.Context) {
 		}
 		_ = dials.Wait() // always nil
 		select {
-		case <-ticker.C:
+		case <-ticker:
 		case <-ctx.Done():
 		}
 	}

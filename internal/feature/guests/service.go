@@ -199,7 +199,7 @@ func peerKey(app string, p peer.ID) pointers.Key {
 // still provides them.
 func (s *Service) withdraw(ctx context.Context, guids []idspace.ID, peers []peer.ID) (errs error) {
 	for _, p := range peers {
-		errs = errors.Join(errs, s.publisher.UnpublishVolatile(ctx, "unpublish", peerKey(overlay.PeerApp, p)))
+		errs = errors.Join(errs, s.publisher.UnpublishVolatile(ctx, peerKey(overlay.PeerApp, p)))
 	}
 	return errors.Join(errs, hosted.Withdraw(ctx, s.publisher, "unpublish", publisher.ProvidersApp, guids))
 }

@@ -39,7 +39,7 @@ func (s *Service) Start() { s.node.Handle(overlay.PeerApp, overlay.Handler{Deliv
 func (s *Service) Find(ctx context.Context, p peer.ID) (peer.AddrInfo, error) {
 	defer s.node.Calls.End(s.node.Calls.Begin())
 	if err := p.Validate(); err != nil {
-		return peer.AddrInfo{}, &overlay.OpError{Op: "find peer", Err: fmt.Errorf("%w: %w", overlay.ErrOption, err)}
+		return peer.AddrInfo{}, &overlay.OpError{Op: "find peer", Err: overlay.OptionError(err)}
 	}
 	h := s.node.Host
 	local, path := peer.AddrInfo{ID: p, Addrs: h.AddrsOf(p)}, h.Connectedness(p)
@@ -62,7 +62,7 @@ func (s *Service) Find(ctx context.Context, p peer.ID) (peer.AddrInfo, error) {
 func (s *Service) PublicKey(ctx context.Context, p peer.ID) (crypto.PubKey, error) {
 	defer s.node.Calls.End(s.node.Calls.Begin())
 	if err := p.Validate(); err != nil {
-		return nil, &overlay.OpError{Op: "get public key", Err: fmt.Errorf("%w: %w", overlay.ErrOption, err)}
+		return nil, &overlay.OpError{Op: "get public key", Err: overlay.OptionError(err)}
 	}
 	reply, err := s.ask(ctx, p)
 	if err != nil {

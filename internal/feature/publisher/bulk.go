@@ -81,11 +81,10 @@ func (b *bulk) reportProgress() (stop func()) {
 	end := make(chan struct{})
 	var reporting sync.WaitGroup
 	reporting.Go(func() {
-		tick := time.NewTicker(max(b.Interval, time.Millisecond))
-		defer tick.Stop()
+		tick := time.Tick(max(b.Interval, time.Millisecond))
 		for {
 			select {
-			case <-tick.C:
+			case <-tick:
 				b.report()
 			case <-end:
 				return

@@ -114,8 +114,8 @@ func (p *Publisher) PublishVolatile(ctx context.Context, op string, key pointers
 }
 
 // UnpublishVolatile undoes PublishVolatile.
-func (p *Publisher) UnpublishVolatile(ctx context.Context, op string, key pointers.Key) error {
-	return applyOne(ctx, p.withdraw, change{op: op, kind: kindWithdraw}, key)
+func (p *Publisher) UnpublishVolatile(ctx context.Context, key pointers.Key) error {
+	return applyOne(ctx, p.withdraw, change{op: "unpublish", kind: kindWithdraw}, key)
 }
 
 // VolatilePublishOp returns the bulk operation that publishes objects without journaling them.

@@ -40,7 +40,7 @@ func (p *Publisher) announceNetwork(ctx context.Context) {
 // publishNetwork replaces the published network by key, which is zero for none.
 func (p *Publisher) publishNetwork(ctx context.Context, key pointers.Key) error {
 	if old := p.network.Load(); old != nil && *old != key && p.node.Serves(*old) {
-		if err := p.UnpublishVolatile(ctx, "unpublish", *old); err != nil {
+		if err := p.UnpublishVolatile(ctx, *old); err != nil {
 			return err
 		}
 	}

@@ -134,7 +134,7 @@ func (p *Publisher) announce(ctx context.Context) error {
 			if client {
 				return p.PublishVolatile(ctx, "publish", key)
 			}
-			return p.UnpublishVolatile(ctx, "unpublish", key)
+			return p.UnpublishVolatile(ctx, key)
 		})
 	}
 	err := calls.Wait()

@@ -67,12 +67,11 @@ func (c *checker) neighborChanged(id idspace.ID) {
 }
 
 func (c *checker) run(ctx context.Context) {
-	periodic := time.NewTicker(checkInterval)
-	defer periodic.Stop()
+	periodic := time.Tick(checkInterval)
 	for {
 		all := false
 		select {
-		case <-periodic.C:
+		case <-periodic:
 			all = true
 		case <-c.wake:
 		case <-ctx.Done():

@@ -14,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/record"
 
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
@@ -83,7 +84,7 @@ type LogStore struct {
 	isNeighbor func(peer.ID) bool
 	store      datastore.Datastore // nil disables persistence
 
-	turn  chan struct{} // mutex held while a log is replaced
+	turn  job.Mutex // held while a log is replaced
 	mu    sync.Mutex
 	logs  map[peer.ID]storedLog
 	order []peer.ID // the keys of logs, oldest first; guarded by turn
@@ -100,7 +101,7 @@ const maxStoredLogs = 256
 // openLogStore returns a LogStore with the logs persisted below prefix. store may be nil.
 // isNeighbor reports whether a peer is this node or has a link to it.
 func openLogStore(ctx context.Context, store datastore.Batching, prefix, network string, isNeighbor func(peer.ID) bool) (*LogStore, error) {
-	s := &LogStore{network: network, isNeighbor: isNeighbor, turn: make(chan struct{}, 1), logs: make(map[peer.ID]storedLog)}
+	s := &LogStore{network: network, isNeighbor: isNeighbor, turn: job.NewMutex(), logs: make(map[peer.ID]storedLog)}
 	if store == nil {
 		return s, nil
 	}
@@ -130,12 +131,10 @@ func (s *LogStore) Exchange(ctx context.Context, signed []byte, persist bool) (e
 	if err != nil {
 		return nil, err
 	}
-	select {
-	case s.turn <- struct{}{}:
-		defer func() { <-s.turn }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	if err := s.turn.LockContext(ctx); err != nil {
+		return nil, err
 	}
+	defer s.turn.Unlock()
 	old := s.logOf(signer)
 	switch {
 	case !includes(registers, old.registers):

@@ -30,13 +30,12 @@ func (r *Register) poll(ctx context.Context, sets [][]idspace.ID, q *wire.Regist
 		eligible[member] = true
 	}
 	var errs []error
-	began, giveUp, slow := time.Now(), (<-chan time.Time)(nil), time.NewTicker(slowRound)
-	defer slow.Stop()
+	began, giveUp, slow := time.Now(), (<-chan time.Time)(nil), time.Tick(slowRound)
 	for waiting > 0 {
 		select {
 		case <-giveUp:
 			return errors.Join(errs...)
-		case <-slow.C:
+		case <-slow:
 			r.rediscover()
 		case hint := <-r.hints:
 			if r.learnMembers(hint) {
@@ -129,11 +128,10 @@ func (r *Register) fastRead(ctx context.Context) *wire.RegisterState {
 	sets := r.memberSets(r.known)
 	answers, waiting := r.broadcast(ctx, sets, &wire.RegisterRequest{Name: r.name, Members: wire.PackIDs(distinct(sets))})
 	records, replied := make(map[idspace.ID]*wire.RegisterRecord), make(map[idspace.ID]bool)
-	began, giveUp, slow := time.Now(), (<-chan time.Time)(nil), time.NewTicker(slowRound)
-	defer slow.Stop()
+	began, giveUp, slow := time.Now(), (<-chan time.Time)(nil), time.Tick(slowRound)
 	for waiting > 0 {
 		select {
-		case <-slow.C:
+		case <-slow:
 			r.rediscover()
 		case hint := <-r.hints:
 			if r.learnMembers(hint) {

@@ -52,7 +52,7 @@ type Register struct {
 	// have advertised it.
 	created atomic.Pointer[wire.RegisterState]
 
-	turn     chan struct{}       // mutex that serializes calls
+	turn     job.Mutex           // serializes calls
 	unfound  bool                // Discover has found nothing, and no state has been accepted since
 	absentAt time.Time           // when a lookup last ended as absent
 	known    *wire.RegisterState // state with the highest ballot seen, or nil
@@ -71,7 +71,7 @@ type SpawnFunc func(func(context.Context)) bool
 // New returns a proposer for the named register. members is used only if the register does not
 // exist yet.
 func New(name string, members []idspace.ID, send SendFunc, spawn SpawnFunc) *Register {
-	r := &Register{name: name, by: make([]byte, idspace.Size), initial: members, send: send, spawn: spawn, isQuorum: majorities, turn: make(chan struct{}, 1)}
+	r := &Register{name: name, by: make([]byte, idspace.Size), initial: members, send: send, spawn: spawn, isQuorum: majorities, turn: job.NewMutex()}
 	r.hints = make(chan *wire.RegisterRecord, 2*wire.MaxMembers)
 	for i := range r.by {
 		r.by[i] = byte(rand.Uint32())
@@ -117,12 +117,10 @@ func (r *Register) updateValue(ctx context.Context, f func(old []byte) ([]byte, 
 }
 
 func (r *Register) lock(ctx context.Context) error {
-	select {
-	case r.turn <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("%w: waiting for an earlier call: %w", ErrIndeterminate, ctx.Err())
+	if err := r.turn.LockContext(ctx); err != nil {
+		return fmt.Errorf("%w: waiting for an earlier call: %w", ErrIndeterminate, err)
 	}
+	return nil
 }
 
 func (r *Register) unlock() { <-r.turn }
@@ -305,5 +303,5 @@ func (r *Register) memberSets(s *wire.RegisterState) [][]idspace.ID {
 }
 
 func sameSets(a, b [][]idspace.ID) bool {
-	return slices.EqualFunc(a, b, func(x, y []idspace.ID) bool { return slices.Equal(x, y) })
+	return slices.EqualFunc(a, b, slices.Equal)
 }

@@ -128,7 +128,7 @@ func (s *Service) CallError(op string, err error) error {
 	case errors.Is(err, ErrStopped), s.node.State() >= overlay.StateLeft:
 		err = s.node.StopError()
 	case errors.Is(err, ErrNewMembers):
-		err = fmt.Errorf("%w: %w", overlay.ErrOption, err)
+		err = overlay.OptionError(err)
 	}
 	if unknown {
 		err = overlay.Indeterminate(err)

@@ -36,11 +36,9 @@ func newProbe() *probe { return &probe{began: time.Now(), done: make(chan struct
 
 // await waits for the result until the probe has run for the given time.
 func (p *probe) await(ctx context.Context, limit time.Duration) (failed, known bool) {
-	timer := time.NewTimer(limit - time.Since(p.began))
-	defer timer.Stop()
 	select {
 	case <-p.done:
-	case <-timer.C:
+	case <-time.After(limit - time.Since(p.began)):
 	case <-ctx.Done():
 	}
 	select {

@@ -49,7 +49,7 @@ var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
 // Validate returns an overlay.ErrOption if s or the store's name is invalid.
 func (s Spec) Validate(name string) error {
 	if err := s.withDefaults().validate(name); err != nil {
-		return fmt.Errorf("%w: %w", overlay.ErrOption, err)
+		return overlay.OptionError(err)
 	}
 	return nil
 }

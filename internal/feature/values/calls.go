@@ -16,7 +16,7 @@ import (
 // CheckKey validates a key and the options of a call, and returns the options.
 func (s *Service) CheckKey(op, key string, opts []routing.Option) (o routing.Options, _ error) {
 	if err := o.Apply(opts...); err != nil {
-		return o, &overlay.OpError{Op: op, Err: fmt.Errorf("%w: %w", overlay.ErrOption, err)}
+		return o, &overlay.OpError{Op: op, Err: overlay.OptionError(err)}
 	}
 	if name, _, err := record.SplitKey(key); err != nil || s.validator[name] == nil || name == MergeSpace {
 		return o, routing.ErrNotSupported

@@ -127,12 +127,10 @@ func (m Merged) update(ctx context.Context, w *writer, delta DeltaFunc) (Value, 
 // prepare merges a delta into the latest value that this node knows, and persists the update's
 // clock. It reads the roots if it has no cached value, or if the update does not fit in that value.
 func (m Merged) prepare(ctx context.Context, w *writer, delta DeltaFunc) (u update, err error) {
-	select {
-	case w.turn <- struct{}{}:
-		defer func() { <-w.turn }()
-	case <-ctx.Done():
-		return u, ctx.Err()
+	if err := w.turn.LockContext(ctx); err != nil {
+		return u, err
 	}
+	defer w.turn.Unlock()
 	if err := m.writers.load(ctx, m.key, w); err != nil {
 		return u, err
 	}

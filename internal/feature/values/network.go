@@ -57,13 +57,13 @@ func (s *Service) salted(key string) []idspace.ID {
 	return s.node.SaltedKeys(idspace.Hash([]byte(key)))
 }
 
-// roles returns this node's role for each salted key, with up to the given number of successors.
-func (s *Service) roles(keys []idspace.ID, successors int) []Role {
+// roles returns this node's role for each salted key, with up to numSuccessors successors.
+func (s *Service) roles(keys []idspace.ID) []Role {
 	roles := make([]Role, len(keys))
 	peers := make([][]idspace.ID, len(keys))
 	s.node.P2P.Inspect(func(core node.View) {
 		for i, key := range keys {
-			peers[i], roles[i].Root = core.Answers(key, successors)
+			peers[i], roles[i].Root = core.Answers(key, numSuccessors)
 			if !roles[i].Root && core.Active() {
 				peers[i] = []idspace.ID{core.NextHop(key).To} // zero while all candidates are suspected
 			}

@@ -41,11 +41,7 @@ type pageCache struct {
 const maxTransfers = 32
 
 func newPageCache() *pageCache {
-	values, err := lru.New[uint64, []byte](maxTransfers)
-	if err != nil {
-		panic(err) // maxTransfers is positive
-	}
-	return &pageCache{values: values}
+	return &pageCache{values: lru.MustNew[uint64, []byte](maxTransfers)}
 }
 
 // receive adds a page to the value that it belongs to. After the last page, it returns that value.

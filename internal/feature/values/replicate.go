@@ -86,7 +86,7 @@ func (s *Service) arrived(key string, known bool, how arrival) {
 	salted := s.salted(key)
 	var roles []Role
 	if !known {
-		roles = s.roles(salted, numSuccessors)
+		roles = s.roles(salted)
 	}
 	r := &s.replicas
 	r.mu.Lock()
@@ -129,8 +129,7 @@ func (s *Service) NeighborsChanged(appeared bool) {
 
 // replicate is the replication loop.
 func (s *Service) replicate(ctx context.Context) {
-	periodic := time.NewTicker(checkInterval)
-	defer periodic.Stop()
+	periodic := time.Tick(checkInterval)
 	backoff := job.Backoff{Min: time.Second, Max: checkInterval}
 	var retry <-chan time.Time
 	s.expire() // A short run may end before the first check.
@@ -141,7 +140,7 @@ func (s *Service) replicate(ctx context.Context) {
 			retry = time.After(backoff.Next())
 		}
 		select {
-		case <-periodic.C:
+		case <-periodic:
 			s.expire()
 			s.replicas.mu.Lock()
 			s.replicas.checkAll = true
@@ -196,7 +195,7 @@ func (s *Service) pass(ctx context.Context, keys []string) (complete bool) {
 		for _, key := range some {
 			salted = append(salted, s.salted(key)...)
 		}
-		roles, salts := s.roles(salted, numSuccessors), len(salted)/len(some)
+		roles, salts := s.roles(salted), len(salted)/len(some)
 		for i, key := range some {
 			sending.Go(func() error {
 				return c.place(ctx, key, salted[i*salts:(i+1)*salts], roles[i*salts:(i+1)*salts])

@@ -50,7 +50,7 @@ type writers struct {
 type writer struct {
 	users int // guarded by writers.mu
 
-	turn   chan struct{} // mutex held while an update is prepared; guards loaded
+	turn   job.Mutex // held while an update is prepared; guards loaded
 	loaded bool
 
 	mu      sync.Mutex
@@ -62,11 +62,7 @@ type writer struct {
 }
 
 func newWriters(store datastore.Batching, prefix string) *writers {
-	idle, err := lru.New[string, *writer](maxIdleWriters)
-	if err != nil {
-		panic(err) // maxIdleWriters is positive
-	}
-	ws := &writers{inUse: make(map[string]*writer), idle: idle}
+	ws := &writers{inUse: make(map[string]*writer), idle: lru.MustNew[string, *writer](maxIdleWriters)}
 	if store != nil {
 		ws.store = namespace.Wrap(store, datastore.NewKey(prefix))
 	}
@@ -80,7 +76,7 @@ func (ws *writers) acquire(key string) *writer {
 	w, ok := ws.inUse[key]
 	if !ok {
 		if w, ok = ws.idle.Peek(key); !ok {
-			w = &writer{turn: make(chan struct{}, 1)}
+			w = &writer{turn: job.NewMutex()}
 		}
 		ws.inUse[key] = w
 	}
@@ -218,12 +214,10 @@ func (w *writer) confirmed(m Merges, c *wire.Clock, v Value) {
 // refused discards the cache, so that later updates do not carry u. It reports whether one may
 // already do so.
 func (w *writer) refused(ctx context.Context, u update) (carried bool) {
-	select {
-	case w.turn <- struct{}{}: // An update that is being prepared builds on u.
-		defer func() { <-w.turn }()
-	case <-ctx.Done():
+	if w.turn.LockContext(ctx) != nil { // An update that is being prepared builds on u.
 		return true
 	}
+	defer w.turn.Unlock()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.seen = Value{}

@@ -67,9 +67,8 @@ type Chooser struct {
 
 // New returns a Chooser for the node self.
 func New(self idspace.ID, network Network, rng *rand.Rand) *Chooser {
-	objects, _ := lru.New[Target, *object](maxObjects) // Fails only for a size below 1.
 	pools, _ := lru.NewWithEvict(maxApps, func(_ string, p *pool) { p.servers.Purge() })
-	return &Chooser{self: self, network: network, rng: rng, objects: objects, pools: pools}
+	return &Chooser{self: self, network: network, rng: rng, objects: lru.MustNew[Target, *object](maxObjects), pools: pools}
 }
 
 // A Kind is a kind of call.
