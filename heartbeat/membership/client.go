@@ -77,7 +77,7 @@ func (m *Member) becomeClient(e env.Env) {
 	m.joiner.finish(e, surrogate.Client)
 	m.findRouters(e)
 	if len(m.partition.seeds) > 1 { // The router's reply takes two round trips, and may list no member.
-		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerRow}, candidatesDelay+4*m.routers.farthest().RTT)
+		e.SetTimer(timerKey(timerRow), candidatesDelay+4*m.routers.farthest().RTT)
 	}
 }
 
@@ -96,7 +96,7 @@ func (m *Member) findRouters(e env.Env) {
 		if m.partition.isEager(e.Now()) {
 			again = m.cfg.Partition.Eager
 		}
-		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerRow}, env.Jitter(e, again))
+		e.SetTimer(timerKey(timerRow), env.Jitter(e, again))
 	}
 	if !m.routers.updateSearch(m.neighbors.age(e.Now())) {
 		return

@@ -175,3 +175,5 @@ func (m *Member) OnDrained(e env.Env) { m.joiner.onDrained(e) }
 
 // OnCancel handles the cancellation of an application's call.
 func (m *Member) OnCancel(e env.Env, call env.Call) { m.joiner.onCancel(e, call) }
+
+func timerKey(what uint8) env.TimerKey { return env.TimerKey{Machine: env.Membership, What: what} }

@@ -203,7 +203,7 @@ func (x *exchanger) schedule(e env.Env, what uint8, period time.Duration) {
 	default:
 		period = x.exchanges[rowList].stretch(x.neighbors.unchangedFor(rowList, e.Now()), period, MaxStretch)
 	}
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: what}, env.Jitter(e, period))
+	e.SetTimer(timerKey(what), env.Jitter(e, period))
 }
 
 // randomOf returns a random neighbor from among. It skips suspects, so that an overloaded node gets

@@ -154,7 +154,7 @@ func (in *inserter) trackInsertion(e env.Env, id idspace.ID) *insertion {
 		i = &insertion{generation: p.stamp.Generation, record: p.record, takesKeys: in.neighbors.losesKeysTo(id)}
 		in.insertions[id] = i
 	}
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerInsertion, Peer: id}, insertionTTL)
+	e.SetTimer(insertionTimer(id), insertionTTL)
 	return i
 }
 
@@ -401,7 +401,7 @@ func (in *inserter) onUnpinned(u *env.Unpinned) { in.tables.Map.Unpin(u.Node) }
 // large transfer or a slow probe could never finish.
 func (in *inserter) insertionTimeout(e env.Env, id idspace.ID) {
 	if in.inProgress(id) {
-		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerInsertion, Peer: id}, insertionTTL)
+		e.SetTimer(insertionTimer(id), insertionTTL)
 		return
 	}
 	in.forgetInsertion(e, id)
@@ -432,5 +432,9 @@ func (in *inserter) forgetInsertion(e env.Env, id idspace.ID) {
 	}
 	delete(in.insertions, id)
 	in.tables.Map.Unpin(id)
-	e.StopTimer(env.TimerKey{Machine: env.Membership, What: timerInsertion, Peer: id})
+	e.StopTimer(insertionTimer(id))
+}
+
+func insertionTimer(id idspace.ID) env.TimerKey {
+	return env.TimerKey{Machine: env.Membership, What: timerInsertion, Peer: id}
 }

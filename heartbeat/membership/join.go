@@ -87,7 +87,7 @@ type selfProbeStarter interface {
 	begin(env.Env)
 }
 
-var joinTimer = env.TimerKey{Machine: env.Membership, What: timerJoin}
+var joinTimer = timerKey(timerJoin)
 
 // joinStage is the progress of one join attempt. See the diagram at joiner.
 type joinStage uint8

@@ -52,7 +52,7 @@ type departure struct {
 // begin enters the given phase, Leaving or GivingUp, and starts the first step.
 func (d *departure) begin(e env.Env, l *env.LeaveRequest, phase surrogate.Phase) {
 	d.tables.Phase, d.call, d.unacknowledged = phase, l.Call, nil
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerLeave}, leaveTimeout)
+	e.SetTimer(timerKey(timerLeave), leaveTimeout)
 	if l.Return {
 		e.Post(&env.HandOver{})
 		return
@@ -83,7 +83,7 @@ func (d *departure) sendLeave(e env.Env) {
 	if len(d.unacknowledged) == 0 {
 		wait = 0
 	}
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerLeave}, wait)
+	e.SetTimer(timerKey(timerLeave), wait)
 }
 
 // maxReplacements limits the nodes that a Leave message lists in addition to the leaf set.
@@ -115,7 +115,7 @@ func (d *departure) onReleased(e env.Env, r *env.LeaveAcked) {
 	d.unacknowledged = slices.Delete(d.unacknowledged, i, i+1)
 	if len(d.unacknowledged) == 0 {
 		// Wait briefly for record requests and other messages that are still in flight.
-		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerLeave}, leaveAckTimeout/4)
+		e.SetTimer(timerKey(timerLeave), leaveAckTimeout/4)
 	}
 }
 

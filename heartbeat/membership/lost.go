@@ -89,7 +89,7 @@ const minLostForIsolation = 3
 // self-probe to find the other nodes again (docs/protocol/membership.md §5.10).
 func (p *partitionHealer) becomeIsolated(e env.Env) {
 	p.doubts.add(doubtIsolated)
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerIsolation}, isolationTimeout)
+	e.SetTimer(timerKey(timerIsolation), isolationTimeout)
 	p.probeIn(e, p.cfg.Eager/2)
 }
 
@@ -98,7 +98,7 @@ func (p *partitionHealer) becomeIsolated(e env.Env) {
 func (p *partitionHealer) endIsolation(e env.Env) {
 	if p.doubts.has(doubtIsolated) {
 		p.doubts.remove(doubtIsolated)
-		e.StopTimer(env.TimerKey{Machine: env.Membership, What: timerIsolation})
+		e.StopTimer(timerKey(timerIsolation))
 	}
 }
 

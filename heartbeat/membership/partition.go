@@ -164,7 +164,7 @@ func (p *partitionHealer) schedule(e env.Env) {
 // probeIn schedules the next self-probe after the given delay, with jitter.
 func (p *partitionHealer) probeIn(e env.Env, in time.Duration) {
 	p.postponed = in > p.cfg.Period
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerProbe}, env.Jitter(e, in))
+	e.SetTimer(timerKey(timerProbe), env.Jitter(e, in))
 }
 
 // startProbe begins a self-probe, which checks for a partition. It chooses a seed and checks

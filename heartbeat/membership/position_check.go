@@ -56,13 +56,13 @@ func (c *positionCheck) lookUp(e env.Env, by []idspace.ID) {
 	c.deferred = e.Congested() && e.Now().Sub(c.began) < EagerFor
 	if c.deferred {
 		c.via = by
-		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerPositionCheck}, time.Second)
+		e.SetTimer(timerKey(timerPositionCheck), time.Second)
 		return
 	}
 	c.found = false
 	e.Post(&env.Settle{By: by})
 	if c.repeats < len(positionCheckDelays) {
-		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerPositionCheck}, env.Jitter(e, positionCheckDelays[c.repeats]))
+		e.SetTimer(timerKey(timerPositionCheck), env.Jitter(e, positionCheckDelays[c.repeats]))
 		c.repeats, c.via = c.repeats+1, by
 	}
 }

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/protocol/env"
@@ -29,12 +30,8 @@ const (
 // reactiveDefaults applies FreePastry's exchange intervals if c selects Reactive recovery.
 func (c Config) reactiveDefaults() Config {
 	if c.Recovery == Reactive {
-		if c.LeafPeriod == 0 {
-			c.LeafPeriod = time.Minute
-		}
-		if c.RowPeriod == 0 {
-			c.RowPeriod = 15 * time.Minute
-		}
+		c.LeafPeriod = cmp.Or(c.LeafPeriod, time.Minute)
+		c.RowPeriod = cmp.Or(c.RowPeriod, 15*time.Minute)
 	}
 	return c
 }

@@ -59,7 +59,7 @@ func (s *stallRecovery) check(e env.Env) {
 		s.doubts.remove(doubtStalled)
 		return
 	}
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerStalled}, stallCheckInterval)
+	e.SetTimer(timerKey(timerStalled), stallCheckInterval)
 }
 
 // heardSince reports whether each of the closest ring neighbors has sent a message at or after time
