@@ -103,7 +103,7 @@ func (b *batches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // writeResults streams results until the channel is closed or a write fails.
 func writeResults(w http.ResponseWriter, results <-chan batchResult) error {
 	w.Header().Set("Content-Type", typeNDJSON)
-	w.Header().Set("Cache-Control", "no-store")
+	noStore(w)
 	out, buffered := http.NewResponseController(w), bufio.NewWriterSize(w, 32<<10)
 	lines := json.NewEncoder(buffered)
 	var due <-chan time.Time // nil while nothing is buffered

@@ -204,7 +204,7 @@ func rejectTemporarily(w http.ResponseWriter, r *http.Request, status int, why s
 	if strings.HasPrefix(r.URL.Path, "/routing/v1/") {
 		allowAnyOrigin(w.Header())
 	}
-	w.Header().Set("Cache-Control", "no-store")
+	noStore(w)
 	http.Error(w, why, status)
 }
 

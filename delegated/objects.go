@@ -213,9 +213,8 @@ func (o *objects) withdraw(ctx context.Context, app tapestry.AppID, gs []tapestr
 // writeError writes the error response for err.
 func writeError(w http.ResponseWriter, err error) {
 	status, retry := statusOf(err)
-	var large *http.MaxBytesError
 	switch {
-	case errors.As(err, &large):
+	case errors.As(err, new(*http.MaxBytesError)):
 		status = http.StatusRequestEntityTooLarge
 	case errors.Is(err, httpbody.ErrBusy):
 		status, retry, err = http.StatusServiceUnavailable, time.Second, httpbody.ErrBusy
@@ -225,7 +224,7 @@ func writeError(w http.ResponseWriter, err error) {
 		status = http.StatusBadRequest
 	}
 	setRetryAfter(w.Header(), retry)
-	w.Header().Set("Cache-Control", "no-store")
+	noStore(w)
 	writeText(w, publicError(err).Error(), status)
 }
 

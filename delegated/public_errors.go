@@ -6,6 +6,7 @@ import (
 	"net"
 
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
+
 	"github.com/tapestry-dolr/tapestry"
 )
 
@@ -19,13 +20,10 @@ var (
 // connection errors are replaced by generic ones. Other errors mention only objects and nodes, and
 // are returned unchanged.
 func publicError(err error) error {
-	var file *fs.PathError
-	var connection *net.OpError
-	var dial *swarm.DialError
 	switch {
 	case errors.Is(err, tapestry.ErrDatastore):
 		return errStore
-	case errors.As(err, &file), errors.As(err, &connection), errors.As(err, &dial):
+	case errors.As(err, new(*fs.PathError)), errors.As(err, new(*net.OpError)), errors.As(err, new(*swarm.DialError)):
 		return errInternal
 	}
 	return err

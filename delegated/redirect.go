@@ -69,7 +69,7 @@ func redirectTo(w http.ResponseWriter, base string, o object) {
 
 // redirect serves /tapestry/v1/nearest/{object}.
 func (o *objects) redirect(w http.ResponseWriter, r *http.Request) {
-	w.Header().Set("Cache-Control", "no-store")
+	noStore(w)
 	q, err := o.parseLookup(r)
 	if err != nil {
 		writeError(w, err)
@@ -112,7 +112,7 @@ func withOpaquePaths(h http.Handler) http.Handler {
 // so it sends them to their next source whatever has made find fail.
 func (o *objects) servePath(find func(context.Context, lookup, time.Duration) (tapestry.Replica, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Cache-Control", "no-store")
+		noStore(w)
 		if o.hasToken(r) {
 			writeError(w, fmt.Errorf("%w: omit the token, because clients pass it on to the store after a redirect", errRequest))
 			return

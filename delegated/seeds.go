@@ -6,6 +6,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/bootstrap"
 )
@@ -53,7 +54,7 @@ func describeNode(n *tapestry.Node) http.HandlerFunc {
 				me.Peer.Addrs = append(me.Peer.Addrs, a)
 			}
 		}
-		w.Header().Set("Cache-Control", "no-store")
+		noStore(w)
 		writeJSON(w, me)
 	}
 }

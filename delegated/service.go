@@ -1,6 +1,7 @@
 package delegated
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -77,9 +78,7 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	if cfg.Requests < 0 {
 		return nil, fmt.Errorf("%w: delegated: Requests is %d, want 0 or more", tapestry.ErrOption, cfg.Requests)
 	}
-	if cfg.Requests == 0 {
-		cfg.Requests = DefaultRequests
-	}
+	cfg.Requests = cmp.Or(cfg.Requests, DefaultRequests)
 	hosts := httpcheck.Hosts(slices.Clone(cfg.Hosts))
 	if err := hosts.Check(); err != nil {
 		return nil, fmt.Errorf("%w: delegated: Hosts: %w", tapestry.ErrOption, err)
@@ -151,13 +150,12 @@ func NewServer(h http.Handler) *http.Server {
 func statusOf(err error) (status int, retry time.Duration) {
 	var busy *tapestry.BusyError
 	var limit *tapestry.LimitError
-	var silent *tapestry.SilentError
 	switch {
 	case errors.As(err, &busy):
 		return http.StatusServiceUnavailable, max(busy.RetryAfter, time.Second)
 	case errors.As(err, &limit):
 		return http.StatusServiceUnavailable, limit.RetryAfter // 0 if unknown
-	case errors.As(err, &silent): // the object is unavailable until its server returns
+	case errors.As(err, new(*tapestry.SilentError)): // the object is unavailable until its server returns
 		return http.StatusServiceUnavailable, 0
 	case errors.Is(err, tapestry.ErrUnknown), errors.Is(err, tapestry.ErrNotJoined), errors.Is(err, tapestry.ErrBusy),
 		errors.Is(err, tapestry.ErrClosed), errors.Is(err, tapestry.ErrDraining):

@@ -63,7 +63,7 @@ func (s *storeAPI) serve(handle storeHandler) http.HandlerFunc {
 			writeError(w, err)
 			return
 		}
-		w.Header().Set("Cache-Control", "no-store")
+		noStore(w)
 		if c, ok := reply.(changeReply); ok && c.Pending != "" {
 			w.Header().Set("Content-Type", typeJSON)
 			w.WriteHeader(http.StatusAccepted)

@@ -85,7 +85,7 @@ func (s *watches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		if !started {
 			w.Header().Set("Content-Type", typeNDJSON)
-			w.Header().Set("Cache-Control", "no-store")
+			noStore(w)
 		}
 		started, last = true, replicas
 		for _, replica := range replicas {

@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
 )
 
 // ErrWrong reports that the bytes of a blob do not match its digest.
@@ -32,7 +33,7 @@ type Download struct {
 	unnamed  bool    // digest is a provisional key; see unnamed.go
 
 	mu        sync.Mutex
-	changed   chan struct{} // closed at each change
+	changed   job.Broadcast
 	have      int64
 	accepted  int64   // bytes that clients may read
 	discarded int64   // the end of the bytes that Discard has dropped, while they may be right
@@ -53,7 +54,7 @@ func newDownload(s *Store, d Digest) (*Download, error) {
 	if err != nil {
 		return nil, noRoom(err)
 	}
-	l := &Download{store: s, digest: d, file: f, path: f.Name(), hash: sha256.New(), states: NewStates(), changed: make(chan struct{}), size: -1}
+	l := &Download{store: s, digest: d, file: f, path: f.Name(), hash: sha256.New(), states: NewStates(), size: -1}
 	if l.have, err = f.Seek(0, io.SeekEnd); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
@@ -68,8 +69,7 @@ func (l *Download) change(f func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	f()
-	close(l.changed)
-	l.changed = make(chan struct{})
+	l.changed.Notify()
 }
 
 // Have returns the number of bytes written.
@@ -201,7 +201,7 @@ func (l *Download) Size(ctx context.Context) (int64, error) {
 func (l *Download) await(ctx context.Context, ready func() bool) error {
 	for {
 		l.mu.Lock()
-		ok, ended, err, changed := ready(), l.ended, l.err, l.changed
+		ok, ended, err, changed := ready(), l.ended, l.err, l.changed.Next()
 		l.mu.Unlock()
 		switch {
 		case err != nil:

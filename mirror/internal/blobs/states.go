@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
 	"github.com/tapestry-dolr/tapestry/internal/base/shastate"
 )
 
@@ -30,20 +31,19 @@ func hashFrom(s State, parts int) hash.Hash { return shastate.Resume(s, int64(pa
 // States lists the state after each whole part of a blob. The list may still be growing.
 type States struct {
 	mu      sync.Mutex
-	changed chan struct{} // closed at each change
+	changed job.Broadcast
 	list    []State
 	err     error // cause no more follow
 }
 
 // NewStates returns an empty list.
-func NewStates() *States { return &States{changed: make(chan struct{})} }
+func NewStates() *States { return &States{} }
 
 func (s *States) change(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f()
-	close(s.changed)
-	s.changed = make(chan struct{})
+	s.changed.Notify()
 }
 
 // Add adds the next state.
@@ -73,7 +73,7 @@ func (s *States) Len() int {
 func (s *States) After(ctx context.Context, parts int) (State, error) {
 	for {
 		s.mu.Lock()
-		list, err, changed := s.list, s.err, s.changed
+		list, err, changed := s.list, s.err, s.changed.Next()
 		s.mu.Unlock()
 		if parts <= len(list) {
 			return list[parts-1], nil

@@ -53,7 +53,7 @@ func (s *Store) BeginTransient(ctx, readerCtx context.Context, d Digest, grace t
 	if s.windows == maxWindows {
 		return nil, nil, ErrNoRoom
 	}
-	l := &Download{store: s, digest: d, hash: sha256.New(), states: NewStates(), changed: make(chan struct{}), size: -1}
+	l := &Download{store: s, digest: d, hash: sha256.New(), states: NewStates(), size: -1}
 	r := &Reader{size: -1, from: l, ctx: readerCtx}
 	l.window = &window{ctx: ctx, readers: map[*Reader]int64{r: 0}, owner: r, began: time.Now(), grace: time.Now().Add(grace)}
 	s.downloads[d] = l
@@ -136,7 +136,7 @@ func (l *Download) putWindow(b []byte) error {
 	for {
 		began := time.Now()
 		l.mu.Lock()
-		changed, abandoned := l.changed, len(w.readers) == 0
+		changed, abandoned := l.changed.Next(), len(w.readers) == 0
 		wait, forFollower := w.mustWait(floor)
 		inGrace := floor > 0 && began.Before(w.grace)
 		if wait == 0 {

@@ -38,7 +38,7 @@ type shardQuotas struct {
 
 // shardSet is the caching policy for the shards of one set.
 type shardSet struct {
-	locked chan struct{} // a mutex that may be held during a request to the hub
+	mu     job.Mutex // may be held during a request to the hub
 	used   time.Time
 	retry  time.Time // when to repeat a failed listing; zero if the listing has succeeded
 	shards []Member  // in order; nil if they all fit into the cache, or the listing has failed
@@ -46,20 +46,17 @@ type shardSet struct {
 	head   int       // number of leading shards that fit into the quota
 }
 
-func (s *shardSet) lock()   { s.locked <- struct{}{} }
-func (s *shardSet) unlock() { <-s.locked }
-
 // admit reports whether a file of a model may go through the cache. For a shard of a model
 // that is larger than the cache, it makes room within the quota and starts the download.
 func (q *shardQuotas) admit(ctx context.Context, b Blob) bool {
 	if b.Set == "" || b.ListSet == nil || q.local.has(b.Digest) || q.local.store.Arrives(b.Digest) {
 		return true
 	}
-	set := &shardSet{locked: make(chan struct{}, 1)}
+	set := &shardSet{mu: job.NewMutex()}
 	if existing, ok, _ := q.sets.PeekOrAdd(b.Set, set); ok {
 		set = existing
 	}
-	set.lock()
+	set.mu.Lock()
 	if time.Since(set.used) > shardSetTTL || (!set.retry.IsZero() && time.Now().After(set.retry)) {
 		shards, err := b.ListSet(q.group.Context())
 		q.plan(set, b.Set, shards)
@@ -71,7 +68,7 @@ func (q *shardQuotas) admit(ctx context.Context, b Blob) bool {
 	set.used = time.Now()
 	i := slices.IndexFunc(set.shards, func(s Member) bool { return s.Digest == b.Digest })
 	late := i >= set.head
-	set.unlock()
+	set.mu.Unlock()
 	if i < 0 {
 		return true
 	}
@@ -119,8 +116,8 @@ func (q *shardQuotas) plan(set *shardSet, name string, shards []Member) {
 // start starts the download of a shard if it fits into the quota, if necessary in place of
 // other shards. Otherwise retry reports whether there will be room once a download is committed.
 func (q *shardQuotas) start(ctx context.Context, set *shardSet, b Blob) (started, retry bool) {
-	set.lock()
-	defer set.unlock()
+	set.mu.Lock()
+	defer set.mu.Unlock()
 	if q.local.has(b.Digest) || q.local.store.Arrives(b.Digest) {
 		return true, false
 	}

@@ -170,15 +170,12 @@ func (c *Cache) share() {
 	if len(c.local.shared.dirs) == 0 || !c.announcer.awaitJoin() {
 		return
 	}
-	scanned := make(chan struct{}, 1)
+	scanned := job.NewSignal()
 	defer close(scanned)
 	c.group.Go(func() { c.duplicates.run(scanned) })
 	for {
 		fresh, gone, err := c.local.shared.scan()
-		select {
-		case scanned <- struct{}{}:
-		default:
-		}
+		scanned.Notify()
 		for _, d := range gone {
 			c.store.EvictFirst(d, false)
 		}

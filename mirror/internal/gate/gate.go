@@ -102,9 +102,9 @@ type Gate struct {
 	named      *lru.TTLMap[contentKey, time.Time]    // the time of such a consent, also after its use
 	ranges     *lru.TTLMap[contentKey, Consent]      // the consent for a recent range request
 	unsaved    lru.Cache[subject, time.Time]         // refusals that could not be stored
-	saveFailed chan struct{}                         // wakes retryRefusals
+	saveFailed job.Signal                            // wakes retryRefusals
 
-	deriving chan struct{} // limits the hashing of new passwords to one CPU
+	deriving job.Mutex // limits the hashing of new passwords to one CPU
 	deciding [256]sync.Mutex
 	calls    counter[string]    // in flight, by host
 	backlog  counter[string]    // the cost of unfinished classifications, by host
@@ -145,8 +145,8 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 		named:       lru.NewTTLMap[contentKey, time.Time](maxEntries, partTTL),
 		ranges:      lru.NewTTLMap[contentKey, Consent](maxEntries, rangeTTL),
 		unsaved:     lru.MustNew[subject, time.Time](maxEntries),
-		saveFailed:  make(chan struct{}, 1),
-		deriving:    make(chan struct{}, 1),
+		saveFailed:  job.NewSignal(),
+		deriving:    job.NewMutex(),
 		queries:     map[queryKey]*call[Result]{},
 		classifying: map[string]chan struct{}{},
 		confirming:  map[contentKey]bool{},

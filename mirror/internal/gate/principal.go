@@ -55,12 +55,10 @@ func (g *Gate) derive(ctx context.Context, host string, c origin.Credential) (pr
 	iterations := 1 // tokens are random
 	if strings.HasPrefix(strings.ToLower(c.Authorization), "basic ") {
 		iterations = KDFIterations
-		select {
-		case g.deriving <- struct{}{}:
-			defer func() { <-g.deriving }()
-		case <-ctx.Done():
-			return nobody, ctx.Err()
+		if err := g.deriving.LockContext(ctx); err != nil {
+			return nobody, err
 		}
+		defer g.deriving.Unlock()
 		if p, ok := g.principals.Get(key); ok { // A concurrent request had the same password.
 			return p, nil
 		}

@@ -30,10 +30,7 @@ func (g *Gate) storeRefusal(s subject, t time.Time) {
 	if known, ok := g.unsaved.Peek(s); !ok || t.After(known) {
 		g.unsaved.Add(s, t)
 	}
-	select {
-	case g.saveFailed <- struct{}{}:
-	default:
-	}
+	g.saveFailed.Notify()
 }
 
 // convertToRefusal stores a refusal on a disk that cannot create files. It reuses the file of a

@@ -61,10 +61,7 @@ func (c *Client) Open(ctx context.Context, q Request, from, to, size int64) (*Do
 
 // rangeHeader returns the Range header for the next request, or "" for the whole file.
 func (d *Download) rangeHeader() string {
-	end := d.end
-	if end == 0 {
-		end = d.Size
-	}
+	end := cmp.Or(d.end, d.Size)
 	switch {
 	case end-d.next > maxSpan:
 		return fmt.Sprintf("bytes=%d-%d", d.next, d.next+maxSpan-1)

@@ -99,11 +99,9 @@ func (h *health) admit(ctx context.Context, u *url.URL, transport http.RoundTrip
 	if err == nil {
 		return nil
 	}
-	timer := time.NewTimer(probeWait)
-	defer timer.Stop()
 	select {
 	case <-probe:
-	case <-timer.C:
+	case <-time.After(probeWait):
 	case <-ctx.Done():
 	}
 	_, err = h.check(u, nil)
