@@ -47,20 +47,20 @@ func (c Config) ControlSocket() string {
 // validate checks the settings that package tapestry does not validate itself. Errors name the
 // setting.
 func (c Config) validate() error {
-	var errs []error
+	var errs problems
 	if len(c.Listen) == 0 {
-		errs = append(errs, errors.New("listen: want at least one address"))
+		errs.addf("listen: want at least one address")
 	}
 	if i := slices.IndexFunc(c.Listen, func(a string) bool { return strings.Contains(a, "/udp/") }); i >= 0 && c.SwarmKeyFile != "" {
-		errs = append(errs, fmt.Errorf("listen: %s: a network with a swarm key works over TCP only: omit listen, or list only /tcp/ addresses", c.Listen[i]))
+		errs.addf("listen: %s: a network with a swarm key works over TCP only: omit listen, or list only /tcp/ addresses", c.Listen[i])
 	}
 	for _, a := range c.Attribute {
 		if name, value, _ := strings.Cut(a, "="); name == "" || value == "" {
-			errs = append(errs, fmt.Errorf("attribute: %q: want NAME=VALUE", a))
+			errs.addf("attribute: %q: want NAME=VALUE", a)
 		}
 	}
 	if _, err := tapestry.ParseMode(c.Mode); err != nil {
-		errs = append(errs, fmt.Errorf("mode: %w", err))
+		errs.addf("mode: %w", err)
 	}
 	_, err := c.seeds()
 	errs = append(errs, err)
@@ -71,20 +71,20 @@ func (c Config) validate() error {
 	errs = append(errs, c.validateSecret(), c.validateAdmission(), c.validateEdge(), c.validateMirror(), c.validateIPFS())
 	// Durations below a millisecond almost certainly lack a unit and were read as nanoseconds.
 	if c.JoinTimeout != 0 && c.JoinTimeout < time.Millisecond {
-		errs = append(errs, fmt.Errorf("join_timeout: %v: want a duration such as 30s, or 0 to retry forever", c.JoinTimeout))
+		errs.addf("join_timeout: %v: want a duration such as 30s, or 0 to retry forever", c.JoinTimeout)
 	}
 	if c.LeaveDelay > 0 && c.LeaveDelay < time.Millisecond {
-		errs = append(errs, fmt.Errorf("leave_delay: %v: want a duration such as 5s, or 0 to leave immediately", c.LeaveDelay))
+		errs.addf("leave_delay: %v: want a duration such as 5s, or 0 to leave immediately", c.LeaveDelay)
 	}
 	if c.RelayMaxTime > 0 && c.RelayMaxTime < time.Second {
-		errs = append(errs, fmt.Errorf("relay_max_time: %v: want a duration such as 30m, or 0 for no limit", c.RelayMaxTime))
+		errs.addf("relay_max_time: %v: want a duration such as 30m, or 0 for no limit", c.RelayMaxTime)
 	}
 	if c.LeaveTimeout < time.Millisecond {
-		errs = append(errs, fmt.Errorf("leave_timeout: %v: want a duration such as 10s", c.LeaveTimeout))
+		errs.addf("leave_timeout: %v: want a duration such as 10s", c.LeaveTimeout)
 	}
 	var l slog.Level
 	if l.UnmarshalText([]byte(c.LogLevel)) != nil {
-		errs = append(errs, fmt.Errorf("log_level: %q: want debug, info, warn or error", c.LogLevel))
+		errs.addf("log_level: %q: want debug, info, warn or error", c.LogLevel)
 	}
 	if err := errors.Join(errs...); err != nil {
 		return err
@@ -97,48 +97,48 @@ func (c Config) validate() error {
 
 // validateEdge checks the settings of the HTTP listeners.
 func (c Config) validateEdge() error {
-	var errs []error
+	var errs problems
 	if c.HTTP != "" {
 		if _, _, err := net.SplitHostPort(c.HTTP); err != nil {
-			errs = append(errs, fmt.Errorf("http: %q: want host and port, such as 127.0.0.1:8190: %w", c.HTTP, err))
+			errs.addf("http: %q: want host and port, such as 127.0.0.1:8190: %w", c.HTTP, err)
 		}
 	}
 	if c.HTTP == "" && c.HTTPTokenFile != "" {
-		errs = append(errs, errors.New("http_token_file: requires http"))
+		errs.addf("http_token_file: requires http")
 	}
 	if c.HTTPGuests < 0 || (c.HTTP == "" && c.HTTPGuests > 0) {
-		errs = append(errs, fmt.Errorf("http_guests: %d: must not be negative, and requires http", c.HTTPGuests))
+		errs.addf("http_guests: %d: must not be negative, and requires http", c.HTTPGuests)
 	}
 	if _, err := c.origins(); err != nil {
 		errs = append(errs, err)
 	}
 	if c.HTTPRate < 0 {
-		errs = append(errs, fmt.Errorf("http_rate: %g: want requests per second, or 0 for no limit", c.HTTPRate))
+		errs.addf("http_rate: %g: want requests per second, or 0 for no limit", c.HTTPRate)
 	}
 	for name, limit := range map[string]int{"http_connections": c.HTTPConnections, "http_requests": c.HTTPRequests} { // unordered: at most two errors
 		if limit <= 0 {
-			errs = append(errs, fmt.Errorf("%s: %d: want at least 1", name, limit))
+			errs.addf("%s: %d: want at least 1", name, limit)
 		}
 	}
 	if c.HTTPClientConnections < 0 {
-		errs = append(errs, fmt.Errorf("http_client_connections: %d: want a number of connections, or 0 for no limit", c.HTTPClientConnections))
+		errs.addf("http_client_connections: %d: want a number of connections, or 0 for no limit", c.HTTPClientConnections)
 	}
 	errs = append(errs, checkRate("max_upload_rate", c.MaxUploadRate), checkRate("max_download_rate", c.MaxDownloadRate))
 	if c.MaxPointerMemory != 0 && c.MaxPointerMemory < 1<<20 {
-		errs = append(errs, fmt.Errorf("max_pointer_memory: %d bytes: want at least 1MiB, such as 2GiB, or 0 for the default", c.MaxPointerMemory))
+		errs.addf("max_pointer_memory: %d bytes: want at least 1MiB, such as 2GiB, or 0 for the default", c.MaxPointerMemory)
 	}
 	if c.MaxPublished < 0 {
-		errs = append(errs, fmt.Errorf("max_published: %d: want a number of objects, or 0 for the default", c.MaxPublished))
+		errs.addf("max_published: %d: want a number of objects, or 0 for the default", c.MaxPublished)
 	}
 	if c.Health != "" {
 		if _, _, err := net.SplitHostPort(c.Health); err != nil {
-			errs = append(errs, fmt.Errorf("health: %q: want host and port, such as :8192: %w", c.Health, err))
+			errs.addf("health: %q: want host and port, such as :8192: %w", c.Health, err)
 		}
 	}
 	if c.Admin != "" {
 		host, _, err := net.SplitHostPort(c.Admin)
 		if err != nil || !isLoopback(host) {
-			errs = append(errs, fmt.Errorf("admin: %q: want a loopback address and port, such as 127.0.0.1:8191: the admin endpoints are unauthenticated", c.Admin))
+			errs.addf("admin: %q: want a loopback address and port, such as 127.0.0.1:8191: the admin endpoints are unauthenticated", c.Admin)
 		}
 	}
 	return errors.Join(errs...)
@@ -172,4 +172,11 @@ func checkRate(key string, bytesPerSecond int) error {
 		return fmt.Errorf("%s: %d: want at least 64KiB per second, such as 10MB, or 0 for no limit", key, bytesPerSecond)
 	}
 	return nil
+}
+
+// problems collects the errors of a validation, so that all are reported at once.
+type problems []error
+
+func (p *problems) addf(format string, args ...any) {
+	*p = append(*p, fmt.Errorf(format, args...))
 }

@@ -38,7 +38,7 @@ type Sources struct {
 
 // Load merges all sources over the defaults and validates the result.
 func Load(src Sources) (Config, error) {
-	return src.load(src.file(defaultState(DataHome(src.Environ, src.Home))))
+	return src.load(src.file(src.DefaultState()))
 }
 
 // load is Load with a given config file, which must exist if it is named.
@@ -103,7 +103,7 @@ func (src Sources) load(file string, named bool) (Config, error) {
 // defaults returns the default settings, except for listen, which depends on other settings (see
 // defaultListen).
 func (src Sources) defaults() (map[string]any, error) {
-	set := map[string]any{"state": defaultState(DataHome(src.Environ, src.Home))}
+	set := map[string]any{"state": src.DefaultState()}
 	for _, s := range table {
 		if s.Default != "" {
 			set[s.Key] = s.Default

@@ -27,40 +27,40 @@ var hostAndPort = regexp.MustCompile(`^([\w-][\w.-]*|\[[0-9A-Fa-f:.]+\])(:\d{1,5
 // validateMirror checks the form of the mirror* settings. The daemon checks the files that they
 // name, because other commands may lack the permission to read them.
 func (c Config) validateMirror() error {
-	var errs []error
+	var errs problems
 	if c.Mirror != "" {
 		if _, _, err := net.SplitHostPort(c.Mirror); err != nil {
-			errs = append(errs, fmt.Errorf("mirror: %q: want host and port, such as 127.0.0.1:5050: %w", c.Mirror, err))
+			errs.addf("mirror: %q: want host and port, such as 127.0.0.1:5050: %w", c.Mirror, err)
 		}
 	}
 	if !isHTTPURL(c.MirrorHub) {
-		errs = append(errs, fmt.Errorf("mirror_hub: %q: want an address such as %s", c.MirrorHub, mirror.DefaultHub))
+		errs.addf("mirror_hub: %q: want an address such as %s", c.MirrorHub, mirror.DefaultHub)
 	}
 	if c.MirrorMaxBytes <= 0 {
-		errs = append(errs, fmt.Errorf("mirror_max_bytes: %d: want a number of bytes", c.MirrorMaxBytes))
+		errs.addf("mirror_max_bytes: %d: want a number of bytes", c.MirrorMaxBytes)
 	}
 	if _, err := c.MirrorFloor(); err != nil {
 		errs = append(errs, err)
 	}
 	if c.MirrorRemember < time.Second {
-		errs = append(errs, fmt.Errorf("mirror_remember: %v: want a duration of at least 1s, such as 72h", c.MirrorRemember))
+		errs.addf("mirror_remember: %v: want a duration of at least 1s, such as 72h", c.MirrorRemember)
 	}
 	errs = append(errs, validateHostPatterns("mirror_origin", c.MirrorOrigin), validateHostPatterns("mirror_outage_trust", c.MirrorOutageTrust),
 		validateHostPatterns("mirror_private_origin", c.MirrorPrivateOrigin))
 	for _, host := range c.MirrorHosts {
 		if !hostAndPort.MatchString(strings.TrimPrefix(host, "*.")) || strings.Contains(host, ":") {
-			errs = append(errs, fmt.Errorf("mirror_hosts: %q: want a host name without a scheme or port, such as mirror.example.org", host))
+			errs.addf("mirror_hosts: %q: want a host name without a scheme or port, such as mirror.example.org", host)
 		}
 	}
 	return errors.Join(errs...)
 }
 
 func validateHostPatterns(key string, patterns []string) error {
-	var errs []error
+	var errs problems
 	for _, pattern := range patterns {
 		if _, err := path.Match(pattern, ""); err != nil || strings.ContainsAny(pattern, "/@ ") {
-			errs = append(errs, fmt.Errorf("%s: %q: want a host without a scheme or path, such as docker.io, "+
-				"registry.example.org:5000 or *.example.org", key, pattern))
+			errs.addf("%s: %q: want a host without a scheme or path, such as docker.io, "+
+				"registry.example.org:5000 or *.example.org", key, pattern)
 		}
 	}
 	return errors.Join(errs...)

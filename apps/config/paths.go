@@ -38,7 +38,9 @@ func DataHome(environ []string, home string) string {
 	return filepath.Join(home, ".local", "share")
 }
 
-func defaultState(dataHome string) string {
+// DefaultState returns the state directory that applies without a setting, or "" if there is none.
+func (src Sources) DefaultState() string {
+	dataHome := DataHome(src.Environ, src.Home)
 	if dataHome == "" {
 		return ""
 	}

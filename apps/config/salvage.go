@@ -12,7 +12,7 @@ import (
 // Salvage is for clients of a running daemon, after Load has failed. It takes only state, socket
 // and network from the file and the environment, and ignores the errors in both.
 func Salvage(src Sources) (Config, error) {
-	path, named := src.file(defaultState(DataHome(src.Environ, src.Home)))
+	path, named := src.file(src.DefaultState())
 	text, err := readRegular(path)
 	selected := src.Flags["state"] != nil || src.Flags["socket"] != nil || src.variable("state") != "" || src.variable("socket") != ""
 	if err != nil && named && !selected { // The defaults would select another daemon.

@@ -13,7 +13,7 @@ import (
 // revoked_file, expose, connect and proxy_names as far as they can be read, so that a typo
 // elsewhere delays no revocation. It replaces those of partial, the result of Load.
 func SalvageAccess(src Sources, partial Config) Config {
-	file, _ := src.file(defaultState(DataHome(src.Environ, src.Home)))
+	file, _ := src.file(src.DefaultState())
 	text, _ := readRegular(file) // Load has reported the errors.
 	path := func(key string) string {
 		if flag, isSet := src.Flags[key].(string); isSet {

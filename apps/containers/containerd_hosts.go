@@ -48,7 +48,7 @@ func parseHosts(text []byte) (f hostsFile, err error) {
 	doc, err := parseTOML(text, &f)
 	f.doc = doc
 	for _, s := range doc.statements {
-		if s.under("host") && len(s.key) > 1 && !slices.Contains(f.order, s.key[1]) {
+		if s.inHost() && !slices.Contains(f.order, s.key[1]) {
 			f.order = append(f.order, s.key[1])
 		}
 	}
@@ -88,7 +88,7 @@ func (f hostsFile) installed() []string {
 
 func (f hostsFile) markedHosts() (hosts []string) {
 	for _, s := range f.doc.statements {
-		if s.header && len(s.key) == 2 && s.under("host") && f.marked(s) {
+		if s.header && len(s.key) == 2 && s.inHost() && f.marked(s) {
 			hosts = append(hosts, s.key[1])
 		}
 	}
@@ -115,7 +115,7 @@ func stripHosts(text []byte, mirror string) ([]byte, error) {
 		installed = f.installed()
 	}
 	ours := func(s statement) bool {
-		return s.under("host") && len(s.key) > 1 && (slices.Contains(installed, s.key[1]) || isMirror(s.key[1], mirror))
+		return s.inHost() && (slices.Contains(installed, s.key[1]) || isMirror(s.key[1], mirror))
 	}
 	if created {
 		if !slices.ContainsFunc(f.doc.statements, func(s statement) bool { return !ours(s) && !f.marked(s) }) {
@@ -236,7 +236,7 @@ func (d hostDir) withMirror(mirror string) ([]byte, error) {
 	if d.text == nil {
 		return d.doc.insert(0, slices.Insert(lines, 0, mark)...), nil
 	}
-	f, err := parseHosts(d.doc.without(func(s statement) bool { return s.under("host") && len(s.key) > 1 && isMirror(s.key[1], mirror) }))
+	f, err := parseHosts(d.doc.without(func(s statement) bool { return s.inHost() && isMirror(s.key[1], mirror) }))
 	if err != nil {
 		return nil, err
 	}
@@ -297,3 +297,6 @@ func (d hostDir) removedCertificates() (names []string) {
 	}
 	return slices.Compact(names)
 }
+
+// inHost reports whether s is part of a host's table. That host is s.key[1].
+func (s statement) inHost() bool { return len(s.key) > 1 && s.key[0] == "host" }

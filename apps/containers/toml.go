@@ -28,10 +28,6 @@ type statement struct {
 	first, last int // indexes into document.lines
 }
 
-func (s statement) under(key ...string) bool {
-	return len(s.key) >= len(key) && slices.Equal(s.key[:len(key)], key)
-}
-
 // parseTOML parses text and decodes it into v. Like containerd 1, it accepts a byte order mark, and
 // comments that are not UTF-8.
 func parseTOML[T any](text []byte, v *T) (document, error) {

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/tapestry-dolr/tapestry/apps/files/folder"
 	"github.com/tapestry-dolr/tapestry/internal/base/atomicfile"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/input"
@@ -109,9 +110,7 @@ func (t *tree) list(dir string) (names []string, err error) {
 }
 
 func (t *tree) sameFile(a, b string) bool {
-	x, errX := os.Stat(t.osPath(a))
-	y, errY := os.Stat(t.osPath(b))
-	return errX == nil && errY == nil && os.SameFile(x, y)
+	return folder.SameFile(t.osPath(a), t.osPath(b))
 }
 
 // isDir reports whether name is a directory that remains after the pending removals.

@@ -203,7 +203,7 @@ func call[A any](ctx context.Context, c *Client, name string, q any) (a A, err e
 func (c *Client) translateDisconnect(err error) error {
 	isEOF := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 	if isEOF || socket.IsError(err, syscall.ECONNRESET) || socket.IsError(err, syscall.EPIPE) {
-		return &Error{NoDaemon, fmt.Sprintf("the daemon at %s exited before responding; the request may be partly done", c.socket)}
+		return Errorf(NoDaemon, "the daemon at %s exited before responding; the request may be partly done", c.socket)
 	}
 	return err
 }
@@ -220,7 +220,7 @@ func (c *Client) send(r *http.Request) (*http.Response, error) {
 	case errors.As(err, &cause):
 		return nil, cause
 	case errors.As(err, &dialing) && dialing.Op == "dial":
-		return nil, &Error{NoDaemon, fmt.Sprintf("no daemon answers at %s: %v", c.socket, dialing.Err)}
+		return nil, Errorf(NoDaemon, "no daemon answers at %s: %v", c.socket, dialing.Err)
 	case errors.Is(err, context.Canceled):
 		return nil, &Error{Canceled, "canceled before the daemon responded"}
 	case errors.Is(err, context.DeadlineExceeded):

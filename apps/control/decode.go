@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"fmt"
 	"io"
 	"net/http"
 
@@ -74,7 +73,7 @@ func decodeRequest[Q any](w http.ResponseWriter, r *http.Request, limit int, q *
 }
 
 // malformed truncates err, which may quote the request.
-func malformed(err error) error { return &Error{BadRequest, fmt.Sprintf("request: %.500s", err)} }
+func malformed(err error) error { return Errorf(BadRequest, "request: %.500s", err) }
 
 // base58Fields has the fields of requests that libp2p decodes in quadratic time.
 type base58Fields struct {

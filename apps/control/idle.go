@@ -3,7 +3,6 @@ package control
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"time"
 )
@@ -20,7 +19,7 @@ func idleContext(r *http.Request) (context.Context, context.CancelFunc, error) {
 	if timeout == 0 {
 		return ctx, func() { cancel(nil) }, nil
 	}
-	timer := time.AfterFunc(timeout, func() { cancel(&Error{Timeout, fmt.Sprintf("no data has arrived for %v", timeout)}) })
+	timer := time.AfterFunc(timeout, func() { cancel(Errorf(Timeout, "no data has arrived for %v", timeout)) })
 	return context.WithValue(ctx, touchKey{}, func() { timer.Reset(timeout) }), func() { timer.Stop(); cancel(nil) }, nil
 }
 

@@ -78,11 +78,10 @@ func startProgress(ctx context.Context, w http.ResponseWriter, r *http.Request) 
 }
 
 func (t *progressWriter) run(done <-chan struct{}) {
-	ticker := time.NewTicker(progressInterval)
-	defer ticker.Stop()
+	ticker := time.Tick(progressInterval)
 	for {
 		select {
-		case <-ticker.C:
+		case <-ticker:
 			if p := t.latest.Swap(nil); p != nil {
 				t.send(*p)
 			}

@@ -156,7 +156,7 @@ func timeoutOf(r *http.Request) (time.Duration, error) {
 	}
 	d, err := time.ParseDuration(text)
 	if err != nil || d <= 0 {
-		return 0, &Error{BadRequest, fmt.Sprintf("header %s: %q is not a positive duration", timeoutHeader, text)}
+		return 0, Errorf(BadRequest, "header %s: %q is not a positive duration", timeoutHeader, text)
 	}
 	return d, nil
 }

@@ -2,7 +2,6 @@ package control
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"net/http"
 )
@@ -23,7 +22,7 @@ type StopReply struct {
 func (c *Client) Stop(ctx context.Context) (StopReply, error) {
 	if c.timeout > 0 { // No grace is needed, because the daemon reports no timeout.
 		var cancel context.CancelFunc
-		late := &Error{Timeout, fmt.Sprintf("the daemon has not stopped within %v, but may still do so", c.timeout)}
+		late := Errorf(Timeout, "the daemon has not stopped within %v, but may still do so", c.timeout)
 		ctx, cancel = context.WithTimeoutCause(ctx, c.timeout, late)
 		defer cancel()
 	}

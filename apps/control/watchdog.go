@@ -2,7 +2,6 @@ package control
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
 )
@@ -15,7 +14,7 @@ func (c *Client) whileResponsive(ctx context.Context) (context.Context, context.
 		for c.timeout > 0 && job.Sleep(ctx, c.timeout/4) {
 			// No daemon has this operation, so each one rejects it without any work.
 			if _, err := call[struct{}](ctx, c, "probe", nil); CodeOf(err) == Timeout {
-				cancel(&Error{Timeout, fmt.Sprintf("the daemon at %s has not responded for %v", c.socket, c.timeout)})
+				cancel(Errorf(Timeout, "the daemon at %s has not responded for %v", c.socket, c.timeout))
 			}
 		}
 	}()

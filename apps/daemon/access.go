@@ -93,7 +93,7 @@ func (d *Daemon) natOptions() (options []tapestry.Option) {
 		bytes, duration = 0, 0
 	}
 	if d.cfg.RelayMaxBytes >= 0 {
-		bytes = int64(d.cfg.RelayMaxBytes)
+		bytes = d.cfg.RelayMaxBytes
 	}
 	if d.cfg.RelayMaxTime >= 0 {
 		duration = d.cfg.RelayMaxTime

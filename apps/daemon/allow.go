@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"bytes"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -97,8 +96,8 @@ func takeJSON(text []byte, peers map[tapestry.ID]bool) (rest []byte) {
 }
 
 func parseNode(text string) (tapestry.ID, error) {
-	if raw, err := hex.DecodeString(text); err == nil && len(raw) == len(tapestry.ID{}) {
-		return tapestry.ID(raw), nil
+	if id, err := tapestry.ParseID(text); err == nil {
+		return id, nil
 	}
 	if _, id, ok := strings.Cut(text, "/p2p/"); ok {
 		text = id

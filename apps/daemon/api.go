@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -93,7 +92,7 @@ func (a *api) UnpublishObjects(ctx context.Context, q control.ObjectsRequest) (c
 // operation did not reach before it failed or timed out count as failed.
 func runBulk(q control.ObjectsRequest, do func(count func(tapestry.GUID, error)) (control.ObjectsReply, []tapestry.Failure, error)) (control.ObjectsReply, error) {
 	if q.App == content.App {
-		return control.ObjectsReply{}, &control.Error{Code: control.BadRequest, Message: fmt.Sprintf("the application %s is reserved for files that the daemon serves", q.App)}
+		return control.ObjectsReply{}, control.Errorf(control.BadRequest, "the application %s is reserved for files that the daemon serves", q.App)
 	}
 	tried := 0 // The operation reports on every object that it has read, so these are the first.
 	reply, failed, err := do(func(tapestry.GUID, error) { tried++ })
@@ -143,7 +142,7 @@ func (a *api) Locate(ctx context.Context, q control.LocateRequest) (control.Loca
 			break
 		}
 		if q.LocalOnly && errors.Is(err, tapestry.ErrNotFound) {
-			return reply, &control.Error{Code: control.NotFound, Message: fmt.Sprintf("no server in the zone %q has the object", q.Zone)}
+			return reply, control.Errorf(control.NotFound, "no server in the zone %q has the object", q.Zone)
 		}
 		if err != nil {
 			return reply, control.WithApp(err, q.App)
@@ -203,14 +202,14 @@ func (a *api) route(ctx context.Context, q control.RouteRequest) (tapestry.Deliv
 	case control.ToSurrogate:
 		return a.d.node.RouteToNode(ctx, q.To, q.App, []byte(q.Message), tapestry.Surrogate)
 	}
-	return tapestry.Delivery{}, &control.Error{Code: control.BadRequest, Message: fmt.Sprintf("unknown target %q", q.Target)}
+	return tapestry.Delivery{}, control.Errorf(control.BadRequest, "unknown target %q", q.Target)
 }
 
 // Multicast sends a message to all nodes under a prefix.
 func (a *api) Multicast(ctx context.Context, q control.MulticastRequest) (control.MulticastReply, error) {
 	to, err := tapestry.ParsePrefix(q.Prefix)
 	if err != nil {
-		return control.MulticastReply{}, &control.Error{Code: control.BadRequest, Message: err.Error()}
+		return control.MulticastReply{}, control.Errorf(control.BadRequest, "%v", err)
 	}
 	r, err := a.d.node.Multicast(ctx, to, q.App, []byte(q.Message))
 	return control.MulticastReply{Reached: r.Reached, Handled: r.Handled, Failed: r.Failed}, err

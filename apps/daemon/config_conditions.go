@@ -11,6 +11,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/apps/config"
 	"github.com/tapestry-dolr/tapestry/apps/config/setting"
+	"github.com/tapestry-dolr/tapestry/apps/files/folder"
 	"github.com/tapestry-dolr/tapestry/internal/base/health"
 	"github.com/tapestry-dolr/tapestry/internal/base/input"
 	"github.com/tapestry-dolr/tapestry/internal/state"
@@ -217,7 +218,7 @@ func (p *plan) warnings() (all []health.Condition) {
 	}
 	for _, name := range []string{"config.yml", "config.yaml.txt"} {
 		path := filepath.Join(p.cfg.State, name)
-		if _, err := os.Stat(path); err == nil && !sameFile(path, p.cfg.File) {
+		if _, err := os.Stat(path); err == nil && !folder.SameFile(path, p.cfg.File) {
 			warn("config_ignored", path, "a config file is not loaded: "+path, "move its settings to "+p.cfg.File+", or pass it to --config")
 		}
 	}

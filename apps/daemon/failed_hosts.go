@@ -35,7 +35,7 @@ type failedHosts struct {
 	responds    func(context.Context, tapestry.ID) bool
 	excluded    func(tapestry.ID) bool // the operator has shut it out, which is no failure
 	reinstalled func(tapestry.ID) bool
-	turn        chan struct{} // has a capacity of one, and is full during a probe and its pause
+	turn        job.Mutex // held during a probe and its pause
 
 	mu  sync.Mutex
 	all []*failedHost // oldest first
@@ -58,7 +58,7 @@ func (d *Daemon) watchNeighbors(ctx context.Context) error {
 		return err
 	}
 	context.AfterFunc(ctx, func() { events.Close() })
-	failed := &failedHosts{turn: make(chan struct{}, 1), name: d.describeHost, responds: func(ctx context.Context, id tapestry.ID) bool {
+	failed := &failedHosts{turn: job.NewMutex(), name: d.describeHost, responds: func(ctx context.Context, id tapestry.ID) bool {
 		return len(content.Answering(ctx, d.node, []tapestry.ID{id})) > 0
 	}}
 	keeper := stack.Of(d.node).Access.Keeper // Hosts of stateless invitations are expected to disappear.
@@ -131,20 +131,18 @@ func (f *failedHosts) probe(ctx context.Context, h *failedHost) {
 		return
 	}
 	for attempt := 0; job.Sleep(ctx, failedHostProbes.Delay(attempt)) && f.expected(h); attempt++ {
-		select {
-		case f.turn <- struct{}{}:
-		case <-ctx.Done():
+		if f.turn.LockContext(ctx) != nil {
 			return
 		}
 		probe, cancel := context.WithTimeout(ctx, tapestry.DefaultTimeout)
 		responds := f.responds(probe, h.id)
 		cancel()
 		if responds {
-			<-f.turn
+			f.turn.Unlock()
 			return
 		}
 		h.confirmed.Store(true)
-		time.AfterFunc(failedProbePause, func() { <-f.turn })
+		time.AfterFunc(failedProbePause, f.turn.Unlock)
 	}
 }
 

@@ -27,7 +27,7 @@ func (a *api) Resolve(ctx context.Context, q control.ResolveRequest) (tapestry.I
 func (a *api) Ping(ctx context.Context, q control.PingRequest) (control.PingReply, error) {
 	reply, err := hostnames.Ping(ctx, a.d.node, q)
 	if errors.Is(err, tapestry.ErrNoRoute) && a.d.hosts.Cached(q.ID) != "" { // It did exist.
-		err = &control.Error{Code: control.Timeout, Message: err.Error()}
+		err = control.Errorf(control.Timeout, "%v", err)
 	}
 	return reply, err
 }

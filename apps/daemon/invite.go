@@ -25,7 +25,7 @@ func (a *api) Invite(ctx context.Context, q control.InviteRequest) (control.Invi
 	}
 	seeds := q.Addresses
 	if _, err := tapestry.ParseSeeds(seeds...); err != nil {
-		return control.InviteReply{}, &control.Error{Code: control.BadRequest, Message: err.Error()}
+		return control.InviteReply{}, control.Errorf(control.BadRequest, "%v", err)
 	}
 	if len(seeds) == 0 {
 		seeds = d.node.JoinAddrs()

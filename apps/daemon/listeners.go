@@ -17,6 +17,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
+	"github.com/tapestry-dolr/tapestry/apps/files/folder"
 	"github.com/tapestry-dolr/tapestry/internal/base/health"
 	"github.com/tapestry-dolr/tapestry/internal/base/unixsocket"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/transports"
@@ -177,7 +178,7 @@ func (p *plan) checkSocket() error {
 	if err := unixsocket.CheckLength(path); err != nil {
 		return fmt.Errorf("control socket: %w: choose a shorter one with --socket", err)
 	}
-	if sameFile(path, p.running.socket) {
+	if folder.SameFile(path, p.running.socket) {
 		return nil
 	}
 	_, err := isStaleSocket(path, p.cfg.Socket == "")
@@ -193,12 +194,6 @@ func (p *plan) checkSocket() error {
 		return fmt.Errorf("control socket: %w", err)
 	}
 	return nil
-}
-
-func sameFile(a, b string) bool {
-	infoA, errA := os.Stat(a)
-	infoB, errB := os.Stat(b)
-	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
 // boundPorts returns the ports that the daemon keeps until it stops.

@@ -7,7 +7,7 @@ import (
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-datastore/query"
 
-	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
 // This file opens the state directories of release 0.1.0.
@@ -40,7 +40,7 @@ func hasNetwork(store datastore.Datastore, network string) (bool, error) {
 	prefix := datastore.NewKey("/tapestry/" + network).String()
 	for _, err := range datastore.QueryIter(context.Background(), store, query.Query{Prefix: prefix, KeysOnly: true, Limit: 1}) {
 		if err != nil {
-			return false, fmt.Errorf("%w: %w", tapestry.ErrDatastore, err)
+			return false, overlay.DatastoreError(err)
 		}
 		return true, nil
 	}

@@ -57,7 +57,7 @@ func mirrorConfig(cfg config.Config, access control.Access) (mirror.Config, erro
 	floor, err := cfg.MirrorFloor()
 	return mirror.Config{
 		Zone: cfg.Zone, MinFree: floor,
-		Folder: filepath.Join(cfg.State, mirrorDir), MaxBytes: int64(cfg.MirrorMaxBytes), Shared: cfg.MirrorShare,
+		Folder: filepath.Join(cfg.State, mirrorDir), MaxBytes: cfg.MirrorMaxBytes, Shared: cfg.MirrorShare,
 		Origins: cfg.MirrorOrigin, Hub: cfg.MirrorHub, Registries: cfg.MirrorRegistries, CertDirs: certDirs,
 		CredentialsFile: cfg.MirrorCredentials, Hosts: cfg.MirrorHosts,
 		Offline: cfg.MirrorOffline, Remember: cfg.MirrorRemember, OutageTrust: cfg.MirrorOutageTrust, PrivateOrigins: cfg.MirrorPrivateOrigin,

@@ -62,7 +62,7 @@ func withMirror[A any](d *Daemon, do func(*mirror.Mirror) (A, error)) (reply A, 
 	reply, err = do(m)
 	switch {
 	case errors.Is(err, mirror.ErrNotCached):
-		err = &control.Error{Code: control.NotFound, Message: err.Error()}
+		err = control.Errorf(control.NotFound, "%v", err)
 	case errors.Is(err, tapestry.ErrOption):
 		err = &control.Error{Code: control.BadRequest, Message: strings.TrimPrefix(err.Error(), tapestry.ErrOption.Error()+": ")}
 	}

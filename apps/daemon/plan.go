@@ -94,7 +94,7 @@ func (p *plan) readSeeds() (err error) {
 	}
 	if p.cfg.SeedFile != "" {
 		if p.fileSeeds, err = bootstrap.ReadFile(p.cfg.SeedFile); err != nil {
-			return config.Usage(fmt.Errorf("seed_file: %w", err))
+			return config.Usagef("seed_file: %w", err)
 		}
 	}
 	p.seeds, err = p.cfg.Sources()

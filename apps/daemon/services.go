@@ -87,7 +87,7 @@ func (a *api) Unexpose(_ context.Context, q control.UnexposeRequest) (struct{}, 
 func (a *api) Services(ctx context.Context, q control.ServicesRequest) (reply control.ServicesReply, err error) {
 	for _, name := range q.Names {
 		if _, err := endpoint.CanonicalName(name); err != nil {
-			return reply, &control.Error{Code: control.BadRequest, Message: err.Error()}
+			return reply, control.Errorf(control.BadRequest, "%v", err)
 		}
 	}
 	failures := a.d.forwarder.Failures()

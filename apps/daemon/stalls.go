@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/tapestry-dolr/tapestry/apps/control"
 	"github.com/tapestry-dolr/tapestry/mirror"
@@ -31,8 +30,8 @@ func unlessStalled[Q, A any](ctx context.Context, a stallAPI, do func(context.Co
 		reply, err = do(ctx, q)
 	}()
 	if stall := a.awaitStall(running); stall != nil {
-		return none, &control.Error{Code: control.Timeout, Message: fmt.Sprintf(
-			"state directory %s: %v; the request may be partly done: repair the disk, and repeat it", a.d.cfg.State, stall)}
+		return none, control.Errorf(control.Timeout,
+			"state directory %s: %v; the request may be partly done: repair the disk, and repeat it", a.d.cfg.State, stall)
 	}
 	if panicked != nil {
 		panic(panicked) // The HTTP server recovers, but only in this goroutine.

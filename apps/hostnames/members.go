@@ -1,7 +1,6 @@
 package hostnames
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -41,18 +40,18 @@ func selectByName(r tapestry.Roster, text string) (tapestry.ID, error) {
 	}
 	switch found := matching(current, text); {
 	case len(found) > 0 && len(renamed) > 0 && !matchesID(found[0], text):
-		return tapestry.ID{}, &control.Error{Code: control.BadRequest, Message: fmt.Sprintf(
-			"%q is ambiguous, because another host has also had that name; use one of these node IDs:%s", text, candidates(append(found, renamed...)))}
+		return tapestry.ID{}, control.Errorf(control.BadRequest,
+			"%q is ambiguous, because another host has also had that name; use one of these node IDs:%s", text, candidates(append(found, renamed...)))
 	case len(found) > 1 && !matchesID(found[0], text):
-		return tapestry.ID{}, &control.Error{Code: control.BadRequest, Message: fmt.Sprintf(
-			"%q is ambiguous; use one of these node IDs, or all those of one computer, whose programs have identities of their own:%s", text, candidates(found))}
+		return tapestry.ID{}, control.Errorf(control.BadRequest,
+			"%q is ambiguous; use one of these node IDs, or all those of one computer, whose programs have identities of their own:%s", text, candidates(found))
 	case len(found) > 0:
 		return Select(tapestry.NodeList{Nodes: found}, text)
 	case len(matching(removed, text)) > 0:
 		return Select(tapestry.NodeList{Nodes: removed}, text)
 	case len(renamed) > 0:
-		return tapestry.ID{}, &control.Error{Code: control.NotFound, Message: fmt.Sprintf(
-			"no host is known to have the name %q now; if you mean one that has had it, use its node ID:%s", text, candidates(renamed))}
+		return tapestry.ID{}, control.Errorf(control.NotFound,
+			"no host is known to have the name %q now; if you mean one that has had it, use its node ID:%s", text, candidates(renamed))
 	}
-	return tapestry.ID{}, &control.Error{Code: control.NotFound, Message: fmt.Sprintf("no host has the name or ID %q; see tapestry nodes --all", text)}
+	return tapestry.ID{}, control.Errorf(control.NotFound, "no host has the name or ID %q; see tapestry nodes --all", text)
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
 	"github.com/tapestry-dolr/tapestry/internal/base/sameorigin"
 )
 
@@ -151,7 +152,7 @@ var static embed.FS
 type server struct {
 	overlay Overlay
 
-	sem   chan struct{}   // semaphore that serializes Look calls and guards cache
+	sem   job.Mutex       // serializes Look calls and guards cache
 	cache map[string]view // by ID of the observing node
 
 	nodes atomic.Pointer[[]Node] // of the latest view
@@ -165,7 +166,7 @@ type view struct {
 // Handler serves the page at /live/, and redirects / to it. If o is a Stage, the page can modify
 // the overlay.
 func Handler(o Overlay) http.Handler {
-	s := &server{overlay: o, sem: make(chan struct{}, 1), cache: map[string]view{}}
+	s := &server{overlay: o, sem: job.NewMutex(), cache: map[string]view{}}
 	mux := http.NewServeMux()
 	for name, kind := range map[string]string{"page.html": "text/html", "page.css": "text/css", "page.js": "text/javascript"} {
 		path := name
@@ -191,12 +192,10 @@ func Handler(o Overlay) http.Handler {
 
 // look returns a view that is at most viewTTL old.
 func (s *server) look(ctx context.Context, at string) (View, error) {
-	select {
-	case s.sem <- struct{}{}:
-		defer func() { <-s.sem }()
-	case <-ctx.Done():
+	if s.sem.LockContext(ctx) != nil {
 		return View{}, context.Cause(ctx)
 	}
+	defer s.sem.Unlock()
 	if v, ok := s.cache[at]; ok && time.Since(v.at) < viewTTL {
 		return v.View, nil
 	}
@@ -246,8 +245,8 @@ func (s *server) mutation(do func(context.Context, string) error) func(context.C
 			return nil, fmt.Errorf("want a JSON string: %w", err)
 		}
 		err := do(ctx, what)
-		s.sem <- struct{}{}
-		defer func() { <-s.sem }()
+		s.sem.Lock()
+		defer s.sem.Unlock()
 		clear(s.cache)
 		return struct{}{}, err
 	}

@@ -2,7 +2,6 @@ package tunnel
 
 import (
 	"cmp"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"regexp"
@@ -127,8 +126,8 @@ func (s *ConnectSpec) Set(key, value string) (err error) {
 
 // Pin adds a peer ID or a node ID in text form to s.Peers or s.Nodes.
 func (s *ConnectSpec) Pin(text string) error {
-	if raw, err := hex.DecodeString(text); err == nil && len(raw) == len(tapestry.ID{}) {
-		s.Nodes = append(s.Nodes, tapestry.ID(raw))
+	if id, err := tapestry.ParseID(text); err == nil {
+		s.Nodes = append(s.Nodes, id)
 		return nil
 	}
 	id, err := peer.Decode(text)
@@ -149,8 +148,8 @@ func parseDuration(key, value string) (time.Duration, error) {
 
 // parseIdentity parses a node ID or a peer ID.
 func parseIdentity(text string) (tapestry.ID, bool) {
-	if raw, err := hex.DecodeString(text); err == nil && len(raw) == len(tapestry.ID{}) {
-		return tapestry.ID(raw), true
+	if id, err := tapestry.ParseID(text); err == nil {
+		return id, true
 	}
 	if input.CheckPeerID(text) != nil {
 		return tapestry.ID{}, false

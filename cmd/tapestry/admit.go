@@ -44,11 +44,11 @@ the nodes: it can admit any node.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch {
 			case a.newKey != "" && (a.key != "" || len(args) > 0):
-				return config.Usage(errors.New("--new-key cannot be combined with a peer ID or --key"))
+				return config.Usagef("--new-key cannot be combined with a peer ID or --key")
 			case a.newKey != "":
 				return c.newOperator(a.newKey)
 			case len(args) == 0 || a.key == "":
-				return config.Usage(errors.New("a peer ID and --key are required; use --new-key to generate an operator key"))
+				return config.Usagef("a peer ID and --key are required; use --new-key to generate an operator key")
 			}
 			cfg, err := c.loadConfig(cmd)
 			if err != nil {
@@ -104,10 +104,10 @@ func (c *cli) certify(node, network string, a admitOptions) error {
 	}
 	p, err := peer.Decode(node)
 	if err != nil {
-		return config.Usage(fmt.Errorf("%q is not a peer ID (see tapestry id): %w", node, input.IdentityError(node, err)))
+		return config.Usagef("%q is not a peer ID (see tapestry id): %w", node, input.IdentityError(node, err))
 	}
 	if a.validity < time.Second {
-		return config.Usage(fmt.Errorf("--for %v: want a duration such as 8760h", a.validity))
+		return config.Usagef("--for %v: want a duration such as 8760h", a.validity)
 	}
 	key, err := operatorKey(a.key)
 	if err != nil {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -221,12 +220,12 @@ func (c *cli) withClient(timeout time.Duration, run func(*cobra.Command, *contro
 	}
 }
 
+// warn prints a warning, whose text may come from other nodes.
+func (c *cli) warn(text string) { fmt.Fprintln(c.Err, "warning:", termui.Escape(text)) }
+
 // defaultState returns the state directory that applies without a setting, or "" if there is none.
 func defaultState() string {
-	if dir := config.DataHome(os.Environ(), config.HomeDir()); dir != "" {
-		return filepath.Join(dir, "tapestry")
-	}
-	return ""
+	return config.Sources{Environ: os.Environ(), Home: config.HomeDir()}.DefaultState()
 }
 
 // appFlag adds the --app flag to cmd.

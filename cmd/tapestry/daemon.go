@@ -105,7 +105,7 @@ func (c *cli) serve(ctx context.Context, cmd *cobra.Command, hangups <-chan os.S
 		return err
 	}
 	if cmd.Name() == "join" && cfg.Join == "" && cfg.JoinFile == "" {
-		return config.Usage(errors.New("missing token: run tapestry invite at a member"))
+		return config.Usagef("missing token: run tapestry invite at a member")
 	}
 	log := c.output.log
 	c.output.level.Set(cfg.Level())

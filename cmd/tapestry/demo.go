@@ -40,7 +40,7 @@ join and download (default: 1m).`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if dir != "" {
 				if info, err := os.Stat(dir); err != nil || !info.IsDir() {
-					return config.Usage(fmt.Errorf("--dir %s: not a directory", dir))
+					return config.Usagef("--dir %s: not a directory", dir)
 				}
 				cfg.Files = os.DirFS(dir)
 			}

@@ -31,7 +31,7 @@ stopping a busy daemon.`,
 			if err := c.Print(a, func(w io.Writer) {
 				termui.Row(w, "withdrawn", a.Done)
 				for _, f := range a.Failed {
-					termui.Row(w, "failed", fmt.Sprintf("%s: %s", f.GUID, f.Reason))
+					termui.Rowf(w, "failed", "%s: %s", f.GUID, f.Reason)
 				}
 			}); err != nil {
 				return err

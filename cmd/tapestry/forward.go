@@ -227,7 +227,7 @@ func (c *cli) keepRunning(ctx context.Context, run func(emit func(tunnel.Event))
 func (c *cli) printEvent(e tunnel.Event) {
 	e.Text = c.annotate(e.Text)
 	if e.Warning && !c.JSON {
-		fmt.Fprintln(c.Err, "warning:", termui.Escape(e.Text))
+		c.warn(e.Text)
 	} else {
 		_ = c.Print(e, func(w io.Writer) { fmt.Fprintln(w, e.Text) })
 	}
@@ -247,9 +247,9 @@ One that this host avoids is listed with the reason.`,
 			}
 			c.fillHosts(serviceHosts(a.Services))
 			if err := missingParts(tapestry.NodeList{Missing: a.Missing}); err != nil {
-				fmt.Fprintln(c.Err, "warning: the list may be incomplete:", termui.Escape(err.Error()))
+				c.warn("the list may be incomplete: " + err.Error())
 			} else if a.Doubt != "" {
-				fmt.Fprintln(c.Err, "warning: the list may be incomplete:", termui.Escape(a.Doubt))
+				c.warn("the list may be incomplete: " + a.Doubt)
 			}
 			return c.Print(a, func(w io.Writer) { serviceTable(w, a.Services) })
 		}),

@@ -31,23 +31,21 @@ func (s *bulkOptions) flags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&s.app, "app", "", "application ID of the objects, if they are not files")
 }
 
-// args returns a validator that accepts either --from or at least minArgs positional arguments.
-func (s *bulkOptions) args(minArgs int) cobra.PositionalArgs {
-	return func(cmd *cobra.Command, args []string) error {
-		switch {
-		case s.from == "" && s.app != "" && (!s.idArgs || s.app == string(content.App)):
-			return fmt.Errorf("--app works only with --from: files always belong to the application %s", content.App)
-		case s.from == "":
-			return cobra.MinimumNArgs(minArgs)(cmd, args)
-		case len(args) > 0:
-			return fmt.Errorf("either --from or %q, not both", args[0])
-		case s.app == "":
-			return fmt.Errorf("--from needs --app with the objects' application ID")
-		case s.app == string(content.App):
-			return fmt.Errorf("the application %s is reserved for files that the daemon serves: pass the files as arguments instead of using --from", content.App)
-		}
-		return nil
+// checkArgs accepts either --from or at least one positional argument.
+func (s *bulkOptions) checkArgs(cmd *cobra.Command, args []string) error {
+	switch {
+	case s.from == "" && s.app != "" && (!s.idArgs || s.app == string(content.App)):
+		return fmt.Errorf("--app works only with --from: files always belong to the application %s", content.App)
+	case s.from == "":
+		return cobra.MinimumNArgs(1)(cmd, args)
+	case len(args) > 0:
+		return fmt.Errorf("either --from or %q, not both", args[0])
+	case s.app == "":
+		return fmt.Errorf("--from needs --app with the objects' application ID")
+	case s.app == string(content.App):
+		return fmt.Errorf("the application %s is reserved for files that the daemon serves: pass the files as arguments instead of using --from", content.App)
 	}
+	return nil
 }
 
 // run sends the listed objects to the daemon and prints the result.
@@ -90,5 +88,5 @@ func stillPublished(ctx context.Context, client *control.Client, app tapestry.Ap
 	if err != nil || !slices.ContainsFunc(servers, func(r control.Replica) bool { return r.ID == status.Node.ID }) {
 		return nil
 	}
-	return &control.Error{Code: control.NotFound, Message: fmt.Sprintf("this daemon publishes the same SHA-256 as %s, which is another object", other)}
+	return control.Errorf(control.NotFound, "this daemon publishes the same SHA-256 as %s, which is another object", other)
 }

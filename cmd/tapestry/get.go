@@ -103,7 +103,7 @@ repeated. --timeout limits only the time without data.`,
 
 func (g *getCommand) run(name string) (err error) {
 	if g.JSON && g.to == "" {
-		return config.Usage(errors.New("--json requires -o FILE, because the file's content would go to standard output"))
+		return config.Usagef("--json requires -o FILE, because the file's content would go to standard output")
 	}
 	if g.digest, err = content.ParseDigest(name); err != nil {
 		return config.Usage(err)
@@ -118,13 +118,13 @@ func (g *getCommand) run(name string) (err error) {
 	inOrder := g.to == "" || (isNoDirectory && !info.Mode().IsRegular())
 	switch {
 	case g.options.Delete && !g.options.Update:
-		return config.Usage(errors.New("--delete requires --update"))
+		return config.Usagef("--delete requires --update")
 	case g.folderOnly() && g.raw:
-		return config.Usage(errors.New("--raw cannot be combined with --update, --dry-run, --exclude, --perms or --times"))
+		return config.Usagef("--raw cannot be combined with --update, --dry-run, --exclude, --perms or --times")
 	case g.folderOnly() && (inOrder || isNoDirectory):
-		return config.Usage(errors.New("--update, --dry-run, --exclude, --perms and --times require -o with a directory"))
+		return config.Usagef("--update, --dry-run, --exclude, --perms and --times require -o with a directory")
 	case inOrder && g.share:
-		return config.Usage(errors.New("--share requires -o with a file or directory"))
+		return config.Usagef("--share requires -o with a file or directory")
 	case !inOrder && err != nil && !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
@@ -151,7 +151,7 @@ func (g *getCommand) run(name string) (err error) {
 	g.getter = g.newGetter()
 	err = g.toDisk(ctx, info)
 	if errors.Is(err, download.ErrNotFolder) {
-		return config.Usage(fmt.Errorf("%w: omit --update, --dry-run, --exclude, --perms and --times", err))
+		return config.Usagef("%w: omit --update, --dry-run, --exclude, --perms and --times", err)
 	}
 	return err
 }
@@ -175,7 +175,7 @@ func (g *getCommand) toStream(ctx context.Context) error {
 		return err
 	}
 	if download.BeginsManifest(start) && !g.raw {
-		return config.Usage(fmt.Errorf("the object is a folder; download it with: tapestry get %s -o DIR%s", g.guid, stateFlag(g.cmd)))
+		return config.Usagef("the object is a folder; download it with: tapestry get %s -o DIR%s", g.guid, stateFlag(g.cmd))
 	}
 	if g.to == "" {
 		return download.CopyVerified(g.Out, in, g.digest)

@@ -46,10 +46,7 @@ unreachable.`,
 			if err != nil {
 				return err
 			}
-			q.GUID, q.App, q.Zone, q.LocalOnly = g, app, prefer, false
-			if only != "" {
-				q.Zone, q.LocalOnly = only, true
-			}
+			q.GUID, q.App, q.Zone, q.LocalOnly = g, app, cmp.Or(only, prefer), only != ""
 			if watch {
 				return client.Watch(cmd.Context(), q, func(e control.WatchEvent) {
 					expandURLs(e.Replicas, args[0])
@@ -62,7 +59,7 @@ unreachable.`,
 			}
 			expandURLs(a.Replicas, args[0])
 			if a.Incomplete != "" {
-				fmt.Fprintln(c.Err, "warning:", termui.Escape(a.Incomplete))
+				c.warn(a.Incomplete)
 			}
 			c.fillHosts(replicaHosts(a.Replicas))
 			return c.Print(a, func(w io.Writer) { replicaTable(w, a.Replicas) })
@@ -84,7 +81,7 @@ unreachable.`,
 // printWatchEvent prints the current servers of a watched object.
 func (c *cli) printWatchEvent(e control.WatchEvent) {
 	if e.Error != "" {
-		fmt.Fprintln(c.Err, "warning:", termui.Escape(c.annotate(e.Error)))
+		c.warn(c.annotate(e.Error))
 		return
 	}
 	c.fillHosts(replicaHosts(e.Replicas))

@@ -37,7 +37,7 @@ The mirror is also a package cache for apt, pip, npm and others; see docs/packag
   sudo tapestry mirror uninstall containerd`,
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			return config.Usage(errors.New("want a subcommand, such as install"))
+			return config.Usagef("want a subcommand, such as install")
 		},
 	}
 	// These may precede install and uninstall, which parse them.
@@ -70,7 +70,7 @@ func runtimeCommand(verb string, o *containers.Options, run func(context.Context
 			}
 			for _, name := range []string{"hosts-dir", "containerd-config", "containerd-version", "force"} {
 				if cmd.Flags().Changed(name) && p.Name != "containerd" {
-					return config.Usage(fmt.Errorf("--%s applies only to containerd", name))
+					return config.Usagef("--%s applies only to containerd", name)
 				}
 			}
 			err = run(cmd.Context(), p)

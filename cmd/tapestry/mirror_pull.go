@@ -36,10 +36,8 @@ Exits with 1 if a node failed, refused or does not support preheating, otherwise
 timed out. Nodes without a mirror are ignored.`,
 		Example: `  tapestry mirror pull ghcr.io/org/app:1.0 --everywhere
   tapestry mirror pull hf://org/model@v2 --zone eu --include '*.gguf' --pin`,
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error { return c.preheat(cmd, args[0], q) },
 	}
-	preheatScopeFlags(cmd, &q)
+	c.setUpPreheat(cmd, &q)
 	cmd.Flags().BoolVar(&q.Pin, "pin", false, "keep the files until tapestry mirror unpin or rm")
 	cmd.Flags().StringVar(&q.Platform, "platform", "", "platform of the image, such as linux/arm64 (default: each node's own)")
 	cmd.Flags().StringArrayVar(&q.Include, "include", nil, "pattern for the paths or names of a model's files; repeatable (default: all files)")
@@ -53,14 +51,15 @@ func (c *cli) mirrorUnpin() *cobra.Command {
 		Short: "Let this or all nodes evict a pinned image, model or file again",
 		Long: `Undo "tapestry mirror pull --pin". The files stay in the cache until they are evicted. A name
 without a tag or revision unpins all versions. The exit codes are those of pull.`,
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error { return c.preheat(cmd, args[0], q) },
 	}
-	preheatScopeFlags(cmd, &q)
+	c.setUpPreheat(cmd, &q)
 	return cmd
 }
 
-func preheatScopeFlags(cmd *cobra.Command, q *mirror.PreheatRequest) {
+// setUpPreheat makes cmd send q, and adds the flags that select the nodes.
+func (c *cli) setUpPreheat(cmd *cobra.Command, q *mirror.PreheatRequest) {
+	cmd.Args = cobra.ExactArgs(1)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error { return c.preheat(cmd, args[0], *q) }
 	cmd.Flags().BoolVar(&q.Everywhere, "everywhere", false, "select all nodes of the overlay (default: only this node)")
 	cmd.Flags().StringVar(&q.Zone, "zone", "", "select the nodes in or below this zone")
 }
@@ -77,7 +76,7 @@ func (c *cli) preheat(cmd *cobra.Command, name string, q mirror.PreheatRequest) 
 	request := control.MirrorPullRequest{PreheatRequest: q}
 	if !q.Unpin && !strings.HasPrefix(name, "https://") && !strings.HasPrefix(name, "http://") {
 		if request.Authorization, err = callerAuthorization(cmd.Context(), q.Registry()); err != nil {
-			fmt.Fprintf(c.Err, "warning: pulling without your credentials: %s\n", termui.Escape(err.Error()))
+			c.warn("pulling without your credentials: " + err.Error())
 		}
 	}
 	bar := c.NewBar()
@@ -167,11 +166,11 @@ func preheatError(q mirror.PreheatRequest, report mirror.PreheatReport) error {
 		}
 		return errors.New(text)
 	case unknown > 0:
-		return &control.Error{Code: control.Timeout, Message: fmt.Sprintf("%d of %s did not respond or finish in time", unknown, termui.Count(mirrors, "node"))}
+		return control.Errorf(control.Timeout, "%d of %s did not respond or finish in time", unknown, termui.Count(mirrors, "node"))
 	case len(report.Missing) > 0:
 		return partialError{&control.Error{Code: control.Unknown, Message: termui.Count(len(report.Missing), "part") + " of the overlay did not respond"}}
 	case mirrors == 0:
-		return &control.Error{Code: control.NotFound, Message: fmt.Sprintf("no node in the zone %q has a mirror", q.Zone)}
+		return control.Errorf(control.NotFound, "no node in the zone %q has a mirror", q.Zone)
 	}
 	return nil
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"io"
 
 	"github.com/spf13/cobra"
@@ -37,7 +36,7 @@ Exits with 4 if some did not respond.`,
 			if err := c.Print(a, func(w io.Writer) { multicastTable(w, a) }); err != nil || a.Failed == 0 {
 				return err
 			}
-			return partialError{&control.Error{Code: control.Unknown, Message: fmt.Sprintf("%s of the overlay did not respond", termui.Count(a.Failed, "part"))}}
+			return partialError{control.Errorf(control.Unknown, "%s of the overlay did not respond", termui.Count(a.Failed, "part"))}
 		},
 	}
 	appFlag(cmd, &app)

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"io"
 	"maps"
 	"slices"
@@ -128,7 +127,7 @@ func (q *nodesOptions) run(cmd *cobra.Command, c *cli, show func([]tapestry.Node
 		}
 		status, _ := client.Status(cmd.Context(), control.BriefStatus) // The list stands without it.
 		if why := q.whyIncomplete(list, status); why != "" {
-			fmt.Fprintln(c.Err, "warning: the list is incomplete:", termui.Escape(why))
+			c.warn("the list is incomplete: " + why)
 		}
 		if !q.watch {
 			return missingParts(list)
@@ -166,6 +165,6 @@ func missingParts(list tapestry.NodeList) error {
 		return nil
 	}
 	first := list.Missing[0]
-	return partialError{&control.Error{Code: control.Unknown, Message: fmt.Sprintf("%s did not respond; nodes with the ID prefix %q: %s",
-		termui.Count(len(list.Missing), "part")+" of the overlay", first.Prefix, first.Reason)}}
+	return partialError{control.Errorf(control.Unknown, "%s did not respond; nodes with the ID prefix %q: %s",
+		termui.Count(len(list.Missing), "part")+" of the overlay", first.Prefix, first.Reason)}
 }

@@ -40,7 +40,7 @@ Kubo, use "tapestry daemon --ipfs".`,
 
   # Publish the objects that the application "weather" serves
   tapestry publish --app weather --from objects.txt`,
-		Args: many.args(1),
+		Args: many.checkArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if many.from != "" {
 				return many.run(c, cmd)

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -27,10 +26,10 @@ func (c *cli) route() *cobra.Command {
 		Args:  cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if node && surrogate {
-				return config.Usage(errors.New("--node and --surrogate are mutually exclusive"))
+				return config.Usagef("--node and --surrogate are mutually exclusive")
 			}
 			if raced && (node || surrogate) {
-				return config.Usage(errors.New("--raced applies only to messages to objects"))
+				return config.Usagef("--raced applies only to messages to objects")
 			}
 			client, err := c.client(cmd, tapestry.DefaultTimeout)
 			if err != nil {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"strings"
 
@@ -55,7 +54,7 @@ func (c *cli) loadConfig(cmd *cobra.Command) (config.Config, error) {
 	}
 	if c.configErr == nil && !c.JSON && cmd.Name() != "reload" { // That fails with the same error.
 		text, _, _ := strings.Cut(invalid.Error(), " (known: ")
-		fmt.Fprintf(c.Err, "warning: %s\n", termui.Escape(token.Redact(text)))
+		c.warn(token.Redact(text))
 	}
 	c.configErr = invalid
 	return cfg, nil

@@ -37,7 +37,7 @@ Exits with 3 if some files were not published, and 1 if some failed; the others 
 withdrawn.`,
 		Example: `  tapestry unpublish photos
   tapestry unpublish --app weather --from objects.txt`,
-		Args: many.args(1),
+		Args: many.checkArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if many.app != "" {
 				return many.run(c, cmd)
@@ -89,8 +89,8 @@ func notPublished(missing []tapestry.GUID, names map[tapestry.GUID]string) error
 	if len(missing) == 0 {
 		return nil
 	}
-	return &control.Error{Code: control.NotFound, Message: fmt.Sprintf("%s not published by this daemon; first: %s",
-		termui.Count(len(missing), "object"), fileText(names[missing[0]]))}
+	return control.Errorf(control.NotFound, "%s not published by this daemon; first: %s",
+		termui.Count(len(missing), "object"), fileText(names[missing[0]]))
 }
 
 // selection resolves the arguments of unpublish to objects and files.

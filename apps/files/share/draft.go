@@ -225,7 +225,7 @@ func (d *draft) encode(ctx context.Context, q control.ShareRequest) (err error) 
 		d.Manifest, err = folder.Decode(d.manifest)
 	}
 	if err != nil {
-		return &control.Error{Code: control.BadRequest, Message: err.Error()}
+		return control.Errorf(control.BadRequest, "%v", err)
 	}
 	v := version{GUID: tapestry.GUIDFromBytes(d.manifest), Hints: q.Hints, Origin: originCopy}
 	if q.Manifest == nil {

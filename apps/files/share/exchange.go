@@ -2,7 +2,6 @@ package share
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"slices"
 	"time"
@@ -63,7 +62,7 @@ func healthyFirst(history *transfer.History, servers []tapestry.Replica) []peer.
 // Exchange implements control.Exchanger.
 func (s *Service) Exchange(ctx context.Context, q control.ExchangeRequest) (io.ReadCloser, error) {
 	if q.App != transfer.App && q.App != delta.App {
-		return nil, &control.Error{Code: control.BadRequest, Message: fmt.Sprintf("request: the application is %q, want %q or %q", q.App, transfer.App, delta.App)}
+		return nil, control.Errorf(control.BadRequest, "request: the application is %q, want %q or %q", q.App, transfer.App, delta.App)
 	}
 	r := newResponses(ctx, &s.downloads.history, q.Server.ID)
 	stream, err := s.node.OpenStreamTo(ctx, q.Server, q.GUID, q.App)

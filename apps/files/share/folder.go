@@ -53,7 +53,7 @@ func (s *Service) share(ctx context.Context, q control.ShareRequest, maxAnnounce
 	former := s.shares.at(s.store.manifestPath(q.Dir))
 	d, err := s.listFolder(ctx, q, former)
 	if err != nil {
-		return control.ShareReply{}, &control.Error{Code: control.BadRequest, Message: err.Error()}
+		return control.ShareReply{}, control.Errorf(control.BadRequest, "%v", err)
 	}
 	err = s.hashFiles(ctx, osFS{}, d)
 	if err == nil {

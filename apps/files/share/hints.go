@@ -75,7 +75,7 @@ func (lookup hintServer) respond(ctx context.Context, g tapestry.GUID, client io
 // Hints implements control.Hinter.
 func (s *Service) Hints(ctx context.Context, q control.HintsRequest) (control.Hints, error) {
 	if q.Paths < 1 || q.Paths > folder.MaxEntries+1 {
-		return control.Hints{}, &control.Error{Code: control.BadRequest, Message: fmt.Sprintf("a folder cannot have %d paths", q.Paths)}
+		return control.Hints{}, control.Errorf(control.BadRequest, "a folder cannot have %d paths", q.Paths)
 	}
 	if own := s.localHints(ctx, q); own.Modes != nil && (q.File || s.shares.versionOf(q.Folder).Origin == originScan) {
 		return own, nil

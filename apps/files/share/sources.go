@@ -32,8 +32,8 @@ type downloads struct {
 
 func newDownloads(cfg Config, store transfer.Store) *downloads {
 	d := &downloads{crowd: transfer.Crowd{Host: cfg.Host, Zone: cfg.Zone, Store: store}}
-	d.servers, _ = lru.New[tapestry.GUID, []tapestry.Replica](maxFolders) // The size is valid.
-	d.patchers, _ = lru.New[tapestry.GUID, []tapestry.ID](maxFolders)
+	d.servers = lru.MustNew[tapestry.GUID, []tapestry.Replica](maxFolders)
+	d.patchers = lru.MustNew[tapestry.GUID, []tapestry.ID](maxFolders)
 	return d
 }
 

@@ -69,11 +69,10 @@ func (r *lineReader) next() (guids []tapestry.GUID, more bool, err error) {
 // fill reads until the batches for a chunk are ready, the stream ends, or it yields less than a
 // tenth of a chunk within flushDelay.
 func (r *lineReader) fill() {
-	tick := time.NewTicker(flushDelay)
-	defer tick.Stop()
+	tick := time.Tick(flushDelay)
 	for recent := 0; len(r.ready) < batchesPerChunk; {
 		select {
-		case <-tick.C:
+		case <-tick:
 			if recent+len(r.lines) < r.chunkSize/10 {
 				r.flush()
 				return

@@ -1,7 +1,6 @@
 package fromlist
 
 import (
-	"fmt"
 	"io"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -58,11 +57,11 @@ func reportTable(w io.Writer, verb string, r report) {
 	if r.Invalid > 0 {
 		termui.Row(w, "no objects", termui.Count(r.Invalid, "line"))
 	}
-	termui.Row(w, "time", fmt.Sprintf("%.1f s, %.0f a second", r.WallS, float64(r.Done)/r.WallS))
-	termui.Row(w, "sent", fmt.Sprintf("%s, %s", termui.Count(int(r.Messages), "message"), termui.Size(int64(r.Bytes))))
+	termui.Rowf(w, "time", "%.1f s, %.0f a second", r.WallS, float64(r.Done)/r.WallS)
+	termui.Rowf(w, "sent", "%s, %s", termui.Count(int(r.Messages), "message"), termui.Size(int64(r.Bytes)))
 	for i, f := range r.Failed {
 		if i == maxShown {
-			termui.Row(w, "…", fmt.Sprintf("and %d more", r.failed()-maxShown))
+			termui.Rowf(w, "…", "and %d more", r.failed()-maxShown)
 			break
 		}
 		termui.Row(w, f.GUID, f.Reason)

@@ -2,7 +2,6 @@ package simcmd
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -33,14 +32,14 @@ func newDraw(ui *termui.UI) *cobra.Command {
 
 func runDraw(ui *termui.UI, dir string, files []string) error {
 	if dir == "" {
-		return config.Usage(errors.New("--out is required"))
+		return config.Usagef("--out is required")
 	}
 	var all []report.Report
 	for _, name := range files {
 		label, name := splitLabel(name)
 		some, err := report.ReadFile(name)
 		if err != nil {
-			return config.Usage(fmt.Errorf("%s: %w", name, err))
+			return config.Usagef("%s: %w", name, err)
 		}
 		for i := range some {
 			some[i].Label = cmp.Or(label, some[i].Label)

@@ -32,10 +32,10 @@ until --runs is reached if that is given too. The last one is completed, and shr
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.Runs < 1 {
-				return config.Usage(fmt.Errorf("--runs %d: want at least 1", o.Runs))
+				return config.Usagef("--runs %d: want at least 1", o.Runs)
 			}
 			if cmd.Flags().Changed("budget") && o.Budget <= 0 {
-				return config.Usage(fmt.Errorf("--budget %v: want a positive duration, such as 5m", o.Budget))
+				return config.Usagef("--budget %v: want a positive duration, such as 5m", o.Budget)
 			}
 			if o.Budget > 0 && !cmd.Flags().Changed("runs") {
 				o.Runs = math.MaxInt
@@ -74,7 +74,7 @@ func runExplore(ui *termui.UI, o explore.Options) error {
 	}
 	table := func(w io.Writer) {
 		if o.Budget > 0 {
-			termui.Row(w, "covered", fmt.Sprintf("tapestry sim explore --seed %d --runs %d", r.Seed, r.Runs))
+			termui.Rowf(w, "covered", "tapestry sim explore --seed %d --runs %d", r.Seed, r.Runs)
 		}
 		exploreTable(w, r)
 	}
@@ -88,7 +88,7 @@ func runExplore(ui *termui.UI, o explore.Options) error {
 }
 
 func exploreTable(w io.Writer, r explore.Result) {
-	termui.Row(w, "scenarios", fmt.Sprintf("%d, seed %d", r.Runs, r.Seed))
+	termui.Rowf(w, "scenarios", "%d, seed %d", r.Runs, r.Seed)
 	termui.Row(w, "events", r.Events)
 	for _, name := range slices.Sorted(maps.Keys(r.Faults)) {
 		termui.Row(w, "with "+name, r.Faults[name])

@@ -101,6 +101,11 @@ func Row(w io.Writer, all ...any) {
 	fmt.Fprintln(w)
 }
 
+// Rowf writes a row with a label and a formatted value.
+func Rowf(w io.Writer, label, format string, args ...any) {
+	Row(w, label, fmt.Sprintf(format, args...))
+}
+
 // OptionalRow writes a row with a label and a value, unless the value is empty.
 func OptionalRow[T ~string](w io.Writer, label string, value T) {
 	if value != "" {
