@@ -210,11 +210,15 @@ func TestPrivateMessagesAreHiddenAndUnforgeable(t *testing.T) {
 // A forwarder can neither widen a signed query to a multicast, nor give it another ID.
 func TestSignedMessageKeepsItsScope(t *testing.T) {
 	t.Parallel()
-	query := &wire.AppMessage{Id: 1}
-	signed := &wire.MessageRecord{Scope: query.Scope()}
-	others := [][]byte{new(wire.Multicast).Scope(), (&wire.AppMessage{Id: 2}).Scope(), (&wire.AppMessage{Id: 1, Prefix: []byte{1}}).Scope()}
-	if !signed.Covers(query.Scope()) || slices.ContainsFunc(others, signed.Covers) {
-		t.Errorf("the scope %x covers one of %x, or not itself", signed.Scope, others)
+	record := func(scope []byte) *wire.MessageRecord {
+		return wire.NewMessageRecord("main", 1, make([]byte, idspace.Size), string(app), nil, scope)
+	}
+	query := (&wire.AppMessage{Id: 1}).Scope()
+	signed := &wire.SignedRecord{PayloadType: []byte(wire.OriginKind), Payload: wire.Pack(record(query))}
+	for _, scope := range [][]byte{query, new(wire.Multicast).Scope(), (&wire.AppMessage{Id: 2}).Scope(), (&wire.AppMessage{Id: 1, Prefix: []byte{1}}).Scope()} {
+		if signed.Covers(record(scope)) != bytes.Equal(scope, query) {
+			t.Errorf("the scope %x, compared with %x", query, scope)
+		}
 	}
 }
 

@@ -22,6 +22,15 @@ import (
 // API is the set of operations that the daemon offers. An *Error reaches the client with its code;
 // other errors are classified by CodeOf.
 type API interface {
+	Downloader
+	Exchanger
+	HostAPI
+	MirrorManager
+	Piper
+	RosterAPI
+	ServiceAPI
+	Stopper
+
 	Publish(ctx context.Context, q PublishRequest) (PublishReply, error)
 	Unpublish(ctx context.Context, q UnpublishRequest) (UnpublishReply, error)
 	PublishObjects(ctx context.Context, q ObjectsRequest) (ObjectsReply, error)
@@ -35,6 +44,12 @@ type API interface {
 	Status(ctx context.Context, q StatusRequest) (StatusReply, error)
 	Examine(ctx context.Context, q ExamineRequest) (ExamineReply, error)
 	Reload(ctx context.Context, q ReloadRequest) (ReloadReply, error)
+	Invite(ctx context.Context, q InviteRequest) (InviteReply, error)
+	Pointers(ctx context.Context, q PointersRequest) (PointersReply, error)
+	Share(ctx context.Context, q ShareRequest) (ShareReply, error)
+	Shares(ctx context.Context, q SharesRequest) (SharesReply, error)
+	// Hints returns an error if no server answers. A part that no server has is left empty.
+	Hints(ctx context.Context, q HintsRequest) (Hints, error)
 	// Fetch returns a file's content after it has been downloaded completely and verified. The caller
 	// must close the reader.
 	Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, Fetched, error)

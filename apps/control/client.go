@@ -28,8 +28,6 @@ type Client struct {
 	http    http.Client
 }
 
-var _ API = (*Client)(nil)
-
 // NewClient returns a client for the control socket at path. timeout bounds each request; if it is
 // 0, only the request's context does.
 func NewClient(path string, timeout time.Duration) *Client {

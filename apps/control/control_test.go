@@ -20,6 +20,8 @@ import (
 // fake is a control.API that records the last request. It fails with fail, or blocks if hang is
 // set.
 type fake struct {
+	control.API // the operations that no test calls
+
 	fail     error
 	hang     bool
 	request  any

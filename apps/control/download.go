@@ -13,7 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
-// A Downloader is an API that passes files to the client while they arrive, instead of storing them
+// A Downloader passes files to the client while they arrive, instead of storing them
 // first.
 type Downloader interface {
 	// Download calls emit with one frame at a time. Unless the whole request fails, each item ends

@@ -10,7 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// An Exchanger is an API that lets a client query the servers of a file itself, in order to
+// An Exchanger lets a client query the servers of a file itself, in order to
 // compare the file with one that only the client can read.
 type Exchanger interface {
 	// Sources returns the servers of a file or folder, nearest first. The list is empty for a file

@@ -6,12 +6,6 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// A Hinter is an API that can ask the servers of a folder for its hints.
-type Hinter interface {
-	// Hints returns an error if no server answers. A part that no server has is left empty.
-	Hints(ctx context.Context, q HintsRequest) (Hints, error)
-}
-
 // HintsRequest asks for the hints of a folder.
 type HintsRequest struct {
 	Folder tapestry.GUID `json:"folder"`
@@ -32,7 +26,7 @@ type Hints struct {
 	Unanswered int `json:"unanswered,omitempty"`
 }
 
-// Hints implements Hinter. The client's timeout applies only to a daemon that does not respond,
+// Hints implements API. The client's timeout applies only to a daemon that does not respond,
 // because the daemon gives up on servers that are silent.
 func (c *Client) Hints(ctx context.Context, q HintsRequest) (Hints, error) {
 	ctx, stop := c.whileResponsive(ctx)

@@ -7,11 +7,6 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// An Inviter is an API that also issues tokens for its private overlay.
-type Inviter interface {
-	Invite(ctx context.Context, q InviteRequest) (InviteReply, error)
-}
-
 // InviteRequest asks for a token with which another daemon can join.
 type InviteRequest struct {
 	Addresses []string `json:"addresses,omitempty"` // the seeds to name; by default the daemon chooses

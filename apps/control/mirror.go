@@ -8,7 +8,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
 
-// A MirrorManager is an API that manages the mirror's cache.
+// A MirrorManager manages the mirror's cache.
 type MirrorManager interface {
 	MirrorList(ctx context.Context, q MirrorSelection) ([]mirror.Entry, error)
 	MirrorRemove(ctx context.Context, q MirrorSelection) (mirror.RemoveReport, error)

@@ -6,13 +6,6 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// A PointerLister lists the pointers that a node stores for other servers.
-type PointerLister interface {
-	Pointers(ctx context.Context, q PointersRequest) (PointersReply, error)
-}
-
-var _ PointerLister = (*Client)(nil)
-
 // PointersRequest selects the pointers to one object, or any if GUID is nil.
 type PointersRequest struct {
 	GUID *tapestry.GUID `json:"guid,omitempty"`
@@ -35,7 +28,7 @@ type Pointer struct {
 	Host       string         `json:"host,omitempty"`
 }
 
-// Pointers implements PointerLister.
+// Pointers implements API.
 func (c *Client) Pointers(ctx context.Context, q PointersRequest) (PointersReply, error) {
 	return call[PointersReply](ctx, c, "pointers", q)
 }

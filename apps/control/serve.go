@@ -40,46 +40,20 @@ func Serve(api API) http.Handler {
 	mux.Handle("POST /v1/status", verb(maxMany, api.Status))
 	mux.Handle("POST /v1/examine", verb(maxRequest, api.Examine))
 	mux.Handle("POST /v1/reload", verb(maxRequest, api.Reload))
-	if api, ok := api.(Stopper); ok {
-		mux.Handle("POST /v1/stop", serveStop(api))
-	}
-	if api, ok := api.(Inviter); ok {
-		mux.Handle("POST /v1/invite", verb(maxRequest, api.Invite))
-	}
-	if api, ok := api.(PointerLister); ok {
-		mux.Handle("POST /v1/pointers", verb(maxRequest, api.Pointers))
-	}
-	if api, ok := api.(RosterAPI); ok {
-		serveRoster(mux, api)
-	}
-	if api, ok := api.(Downloader); ok {
-		mux.Handle("POST /v1/download", download(api))
-	}
-	if api, ok := api.(Exchanger); ok {
-		mux.Handle("POST /v1/sources", verb(maxRequest, api.Sources))
-		mux.Handle("POST /v1/exchange", exchange(api))
-	}
-	if api, ok := api.(Sharer); ok {
-		mux.Handle("POST /v1/share", verb(maxShare, api.Share))
-	}
-	if api, ok := api.(ShareLister); ok {
-		mux.Handle("POST /v1/shares", verb(maxRequest, api.Shares))
-	}
-	if api, ok := api.(Hinter); ok {
-		mux.Handle("POST /v1/hints", verb(maxRequest, api.Hints))
-	}
-	if api, ok := api.(MirrorManager); ok {
-		serveMirror(mux, api)
-	}
-	if api, ok := api.(ServiceAPI); ok {
-		serveServices(mux, api)
-	}
-	if api, ok := api.(HostAPI); ok {
-		serveHosts(mux, api)
-	}
-	if api, ok := api.(Piper); ok {
-		mux.Handle("POST /v1/pipe", servePipe(api))
-	}
+	mux.Handle("POST /v1/invite", verb(maxRequest, api.Invite))
+	mux.Handle("POST /v1/pointers", verb(maxRequest, api.Pointers))
+	mux.Handle("POST /v1/share", verb(maxShare, api.Share))
+	mux.Handle("POST /v1/shares", verb(maxRequest, api.Shares))
+	mux.Handle("POST /v1/hints", verb(maxRequest, api.Hints))
+	mux.Handle("POST /v1/stop", serveStop(api))
+	serveRoster(mux, api)
+	mux.Handle("POST /v1/download", download(api))
+	mux.Handle("POST /v1/sources", verb(maxRequest, api.Sources))
+	mux.Handle("POST /v1/exchange", exchange(api))
+	serveMirror(mux, api)
+	serveServices(mux, api)
+	serveHosts(mux, api)
+	mux.Handle("POST /v1/pipe", servePipe(api))
 	mux.Handle("GET /v1/objects/{guid}", object(api))
 	return mux
 }

@@ -7,11 +7,6 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 )
 
-// A Sharer is an API that can publish a folder as one object.
-type Sharer interface {
-	Share(ctx context.Context, q ShareRequest) (ShareReply, error)
-}
-
 // ShareRequest asks to publish the files of a directory and its manifest.
 type ShareRequest struct {
 	Dir string `json:"dir"` // absolute
@@ -72,14 +67,9 @@ func ManifestName(dir string) string {
 	return filepath.Join("folders", tapestry.GUIDFromBytes([]byte(filepath.Clean(dir))).String())
 }
 
-// Share implements Sharer.
+// Share implements API.
 func (c *Client) Share(ctx context.Context, q ShareRequest) (ShareReply, error) {
 	return call[ShareReply](ctx, c, "share", q)
-}
-
-// A ShareLister is an API that can list its shared folders.
-type ShareLister interface {
-	Shares(ctx context.Context, q SharesRequest) (SharesReply, error)
 }
 
 // SharesRequest asks for all shared folders.
@@ -102,7 +92,7 @@ type SharedDir struct {
 	Followed [][]byte `json:"followed,omitempty"`
 }
 
-// Shares implements ShareLister.
+// Shares implements API.
 func (c *Client) Shares(ctx context.Context, q SharesRequest) (SharesReply, error) {
 	return call[SharesReply](ctx, c, "shares", q)
 }

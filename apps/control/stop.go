@@ -6,7 +6,7 @@ import (
 	"net/http"
 )
 
-// A Stopper is an API whose daemon can be shut down.
+// A Stopper shuts the daemon down.
 type Stopper interface {
 	// Stop begins a graceful shutdown. The daemon calls released once it has released its state
 	// directory.

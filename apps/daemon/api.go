@@ -22,14 +22,6 @@ type api struct {
 	d *Daemon
 }
 
-var _ interface {
-	control.API
-	control.Sharer
-	control.ShareLister
-	control.Downloader
-	control.Stopper
-} = (*api)(nil)
-
 func (d *Daemon) api() *api { return &api{d.files, d} }
 
 // Share publishes a folder, and reports whether the overlay is open to everybody.

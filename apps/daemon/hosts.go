@@ -11,8 +11,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/apps/hostnames"
 )
 
-var _ control.HostAPI = (*api)(nil)
-
 // Hosts implements control.HostAPI.
 func (a *api) Hosts(ctx context.Context, q control.HostsRequest) (control.HostsReply, error) {
 	return control.HostsReply{Names: a.d.hosts.Names(ctx, q.IDs), Text: a.d.hosts.Annotate(q.Text)}, nil

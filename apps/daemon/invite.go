@@ -14,9 +14,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/p2p/addrs"
 )
 
-var _ control.Inviter = (*api)(nil)
-
-// Invite implements control.Inviter.
+// Invite implements control.API.
 func (a *api) Invite(ctx context.Context, q control.InviteRequest) (control.InviteReply, error) {
 	d := a.d
 	if d.guard.secretCount.Load() == 0 {

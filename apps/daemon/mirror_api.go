@@ -12,8 +12,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
 
-var _ control.MirrorManager = (*api)(nil)
-
 var errNoMirror = errors.New("this daemon has no mirror: start it with --mirror 127.0.0.1:5050")
 
 // mirrorStatus returns nil if the mirror is disabled.

@@ -12,9 +12,7 @@ import (
 // maxPointers bounds a listing, which runs on the node's event loop.
 const maxPointers = 1000
 
-var _ control.PointerLister = (*api)(nil)
-
-// Pointers implements control.PointerLister.
+// Pointers implements control.API.
 func (a *api) Pointers(_ context.Context, q control.PointersRequest) (control.PointersReply, error) {
 	var key *pointers.Key
 	if q.GUID != nil {

@@ -13,8 +13,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
 )
 
-var _ control.RosterAPI = (*api)(nil)
-
 func (g *guard) rosterOption() tapestry.Option {
 	return access.Option[tapestry.Option](g.private.Access())
 }

@@ -26,11 +26,6 @@ const (
 	maxInspections = 16
 )
 
-var (
-	_ control.ServiceAPI = (*api)(nil)
-	_ control.Piper      = (*api)(nil)
-)
-
 // openServices starts the services of the settings.
 func (d *Daemon) openServices() error {
 	// Leave needs the other half of its time for the node.

@@ -59,7 +59,7 @@ func (a stallAPI) UnpublishObjects(ctx context.Context, q control.ObjectsRequest
 	return unlessStalled(ctx, a, a.api.UnpublishObjects, q)
 }
 
-// Share implements control.Sharer.
+// Share implements control.API.
 func (a stallAPI) Share(ctx context.Context, q control.ShareRequest) (control.ShareReply, error) {
 	return unlessStalled(ctx, a, a.api.Share, q)
 }

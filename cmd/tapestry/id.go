@@ -26,7 +26,7 @@ creates the state directory's key if necessary.`,
 			if err != nil {
 				return err
 			}
-			key, err := c.keyOf(cfg)
+			key, err := keyOf(cfg)
 			if err != nil {
 				return err
 			}
@@ -48,7 +48,7 @@ creates the state directory's key if necessary.`,
 
 // keyOf returns the key in the state directory. Without one, it returns the key of the system
 // service if other commands would talk to that, and otherwise a new one.
-func (c *cli) keyOf(cfg config.Config) (crypto.PrivKey, error) {
+func keyOf(cfg config.Config) (crypto.PrivKey, error) {
 	if cfg.State != "" {
 		if key, err := daemon.ReadKey(cfg.State); !errors.Is(err, daemon.ErrNoKey) {
 			return key, err

@@ -1,15 +1,12 @@
 package messages
 
 import (
-	"fmt"
-	"strings"
-
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // OnHandlerReply sends the application's reply to the sender. A second reply to the same message,
-// or one after the sender's deadline, is dropped.
+// or one after the sender's deadline, is dropped. The host keeps the reply within the wire's limits.
 func (c *Carrier) OnHandlerReply(e env.Env, m *env.HandlerReply) {
 	sealed := c.inbound[m.Ticket].seal
 	r := c.removeInbound(e, m.Ticket)
@@ -21,16 +18,6 @@ func (c *Carrier) OnHandlerReply(e env.Env, m *env.HandlerReply) {
 		c.Router.Answer(e, r, sealed.close(sealedRefusal, nil), m.Refused)
 		return
 	}
-	reply := &wire.AppReply{Payload: m.Payload, Error: errorText(m.Error), Declined: m.Declined}
-	if len(reply.Payload) > wire.MaxPayload {
-		// Reply with an error, because a refusal would imply that the message was not delivered.
-		reply.Error = fmt.Sprintf("reply of %d bytes, at most %d allowed", len(reply.Payload), wire.MaxPayload)
-		reply.Payload = nil
-	}
+	reply := &wire.AppReply{Payload: m.Payload, Error: m.Error, Declined: m.Declined}
 	c.Router.Answer(e, r, sealed.close(sealedReply, wire.Pack(reply)), wire.Refusal_REFUSAL_NONE)
-}
-
-// errorText truncates an error message to wire.MaxError bytes of valid UTF-8.
-func errorText(s string) string {
-	return strings.ToValidUTF8(s[:min(len(s), wire.MaxError)], "")
 }

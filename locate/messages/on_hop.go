@@ -1,10 +1,7 @@
 package messages
 
 import (
-	"bytes"
 	"cmp"
-	"crypto/sha256"
-	"fmt"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/protocol/env"
@@ -158,10 +155,7 @@ func (c *Carrier) upcall(e env.Env, r *wire.Routed, at routing.At) (*env.Upcall,
 	if err == nil && len(m.Sealed) > 0 {
 		sealed, err = c.openMessage(r, m, at)
 	}
-	if err == nil {
-		err = c.checkOrigin(r, m)
-	}
-	if err != nil {
+	if err != nil || (m.Origin != nil && !m.Origin.Covers(c.originOf(m, r.Call, r.Key))) { // The host verifies the signature.
 		e.Emit(&env.Dropped{Why: "message: bad request", Peer: at.From})
 		return nil, sealed, wire.Refusal_REFUSAL_NO_ROUTE
 	}
@@ -190,31 +184,4 @@ func (c *Carrier) origin(r *wire.Routed) idspace.ID {
 		return c.cfg.Self
 	}
 	return idspace.ID(r.Path[:idspace.Size])
-}
-
-// checkOrigin checks that the sender's signed record, if there is one, matches this message. The
-// host has already verified the signature.
-func (c *Carrier) checkOrigin(r *wire.Routed, m *wire.AppMessage) error {
-	if m.Origin == nil {
-		return nil
-	}
-	rec, err := m.Origin.Origin()
-	if err != nil {
-		return err
-	}
-	call, key := r.Call, r.Key
-	if m.Race != 0 { // parallel copies share one signature, which covers Race and Guid
-		call, key = m.Race, m.Guid
-	}
-	if rec.Network != c.cfg.Network || rec.Call != call || !bytes.Equal(rec.Key, key) ||
-		rec.App != m.App || !rec.Covers(m.Scope()) || !bytes.Equal(rec.PayloadHash, hash(m.Payload)) {
-		return fmt.Errorf("origin record of another message")
-	}
-	return nil
-}
-
-// hash returns the SHA-256 hash of payload, as used in the sender's signed record.
-func hash(payload []byte) []byte {
-	sum := sha256.Sum256(payload)
-	return sum[:]
 }

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
@@ -251,7 +249,7 @@ func (c *Carrier) envelope(e env.Env, s *send, key idspace.ID) *wire.Routed {
 		body.Guid, body.Via = s.Key[:], packPath(s.to.Via)
 	}
 	if s.Signed || (s.seal.box != nil && !c.cfg.Sealer.IsOwnKey()) {
-		body.Origin = c.sign(e, body, uint64(s.call), key)
+		body.Origin = e.Sign(wire.OriginKind, wire.Pack(c.originOf(body, uint64(s.call), key[:])))
 	}
 	c.sealMessage(s.seal, body)
 	return &wire.Routed{
@@ -281,14 +279,12 @@ func milliseconds(d time.Duration) uint32 {
 	return uint32(min(max(d.Milliseconds(), 0), math.MaxUint32))
 }
 
-func (c *Carrier) sign(e env.Env, m *wire.AppMessage, call uint64, key idspace.ID) *wire.SignedRecord {
-	payload, err := proto.MarshalOptions{Deterministic: true}.Marshal(&wire.MessageRecord{
-		Network: c.cfg.Network, Call: call, Key: key[:], App: m.App, PayloadHash: hash(m.Payload), Scope: m.Scope(),
-	})
-	if err != nil {
-		panic(fmt.Sprintf("messages: packing an origin record: %v", err)) // OnSend has validated App
+// originOf returns the record that authenticates m. The copies of a raced message share one.
+func (c *Carrier) originOf(m *wire.AppMessage, call uint64, key []byte) *wire.MessageRecord {
+	if m.Race != 0 {
+		call, key = m.Race, m.Guid
 	}
-	return e.Sign(wire.OriginKind, payload)
+	return wire.NewMessageRecord(c.cfg.Network, call, key, m.App, m.Payload, m.Scope())
 }
 
 // onDeadline ends a send at its deadline.

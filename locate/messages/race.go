@@ -32,7 +32,7 @@ func (c *Carrier) race(e env.Env, s *send) {
 	body := &wire.AppMessage{App: s.App, Guid: s.Key[:], Payload: s.Payload, Span: s.Span, Race: e.Rand().Uint64() | 1, Id: idOf(s.secret)}
 	body.WaitMs = s.waitMs(e.Now())
 	if s.Signed {
-		body.Origin = c.sign(e, body, body.Race, s.Key)
+		body.Origin = e.Sign(wire.OriginKind, wire.Pack(c.originOf(body, 0, nil)))
 	}
 	c.repeatIn(e, s, c.Router.Stretched(repeatDelay))
 	if len(c.Store.Live(pointers.Key{GUID: s.Key, App: s.App}, e.Now(), 1)) > 0 {

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -75,7 +76,7 @@ func (r *SignedRecord) Origin() (*MessageRecord, error) {
 	if err != nil {
 		return nil, err
 	}
-	return rec, errors.Join(checkID("key", rec.Key), checkLen("app", len(rec.App), MaxApp))
+	return rec, rec.check()
 }
 
 // Testimony decodes and validates the record that authenticates the reply of a witness. The caller
@@ -241,7 +242,22 @@ func (m *AppMessage) Scope() []byte {
 // Scope returns the value of MessageRecord.scope for a multicast.
 func (m *Multicast) Scope() []byte { return []byte{1, byte(m.Digits)} }
 
-// Covers reports whether r is valid for a message with the given scope.
-func (r *MessageRecord) Covers(scope []byte) bool {
-	return len(r.Scope) == 0 || bytes.Equal(r.Scope, scope)
+// NewMessageRecord returns the record that the sender of a message signs.
+func NewMessageRecord(network string, call uint64, key []byte, app string, payload, scope []byte) *MessageRecord {
+	hash := sha256.Sum256(payload)
+	return &MessageRecord{Network: network, Call: call, Key: key, App: app, PayloadHash: hash[:], Scope: scope}
+}
+
+func (r *MessageRecord) check() error {
+	return errors.Join(checkID("key", r.Key), checkLen("app", len(r.App), MaxApp))
+}
+
+// Covers reports whether r is the origin record want. The caller must verify the signature.
+func (r *SignedRecord) Covers(want *MessageRecord) bool {
+	got, err := r.Origin()
+	if len(got.GetScope()) == 0 {
+		want.Scope = nil
+	}
+	return err == nil && got.Network == want.Network && got.Call == want.Call && got.App == want.App &&
+		bytes.Equal(got.Key, want.Key) && bytes.Equal(got.PayloadHash, want.PayloadHash) && bytes.Equal(got.Scope, want.Scope)
 }

@@ -1,8 +1,6 @@
 package multicast
 
 import (
-	"bytes"
-	"crypto/sha256"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/protocol/env"
@@ -43,14 +41,7 @@ func (c *Caster) wellFormed(m *wire.Multicast) bool {
 // originMatches checks that the sender's signed record, if there is one, matches this multicast.
 // The host has already verified the signature.
 func (c *Caster) originMatches(e env.Env, s *multicastState) bool {
-	m, a := s.msg, s.appMessage()
-	if a == nil || a.Origin == nil {
-		return true
-	}
-	rec, err := a.Origin.Origin()
-	hash := sha256.Sum256(a.Payload)
-	if err == nil && rec.Network == c.cfg.Network && rec.Call == m.Call && bytes.Equal(rec.Key, m.Prefix) &&
-		rec.App == a.App && rec.Covers(m.Scope()) && bytes.Equal(rec.PayloadHash, hash[:]) {
+	if a := s.appMessage(); a.GetOrigin() == nil || a.Origin.Covers(c.originOf(s.msg, a)) {
 		return true
 	}
 	e.Emit(&env.Dropped{Why: "multicast: origin record of another message", Peer: s.payer})

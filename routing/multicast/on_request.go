@@ -1,12 +1,9 @@
 package multicast
 
 import (
-	"crypto/sha256"
 	"fmt"
 	"math"
 	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
@@ -27,7 +24,7 @@ func (c *Caster) OnRequest(e env.Env, r *env.MulticastRequest) {
 	}
 	a := &wire.Announcement{App: r.App, From: c.cfg.Self[:], Payload: r.Payload}
 	if r.Signed {
-		a.Origin = c.sign(e, m, a)
+		a.Origin = e.Sign(wire.OriginKind, wire.Pack(c.originOf(m, a)))
 	}
 	if r.Question {
 		m.Question = a
@@ -47,17 +44,9 @@ func (c *Caster) OnRequest(e env.Env, r *env.MulticastRequest) {
 	c.begin(e, s)
 }
 
-// sign returns the origin record that authenticates announcement a, in the same format as for
-// unicast messages.
-func (c *Caster) sign(e env.Env, m *wire.Multicast, a *wire.Announcement) *wire.SignedRecord {
-	hash := sha256.Sum256(a.Payload)
-	payload, err := proto.MarshalOptions{Deterministic: true}.Marshal(&wire.MessageRecord{
-		Network: c.cfg.Network, Call: m.Call, Key: m.Prefix, App: a.App, PayloadHash: hash[:], Scope: m.Scope(),
-	})
-	if err != nil {
-		panic(fmt.Sprintf("multicast: packing an origin: %v", err)) // the public API has validated the strings
-	}
-	return e.Sign(wire.OriginKind, payload)
+// originOf returns the record that authenticates announcement a.
+func (c *Caster) originOf(m *wire.Multicast, a *wire.Announcement) *wire.MessageRecord {
+	return wire.NewMessageRecord(c.cfg.Network, m.Call, m.Prefix, a.App, a.Payload, m.Scope())
 }
 
 // OnInsert starts the multicast that announces a joining node. It is called at that node's

@@ -15,8 +15,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
-var _ control.Exchanger = (*Service)(nil)
-
 const (
 	// sourcesWait is how long Sources waits for slow servers if it has found another.
 	sourcesWait = time.Second / 2

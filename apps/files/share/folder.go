@@ -27,7 +27,7 @@ const (
 // errSuperseded means that another request has changed a share since a draft was begun.
 var errSuperseded = errors.New("the share has changed")
 
-// Share implements control.Sharer. Nothing is published until all files have been read.
+// Share implements control.API. Nothing is published until all files have been read.
 func (s *Service) Share(ctx context.Context, q control.ShareRequest) (control.ShareReply, error) {
 	for {
 		reply, err := s.share(ctx, q, maxAnnounced)
@@ -37,7 +37,7 @@ func (s *Service) Share(ctx context.Context, q control.ShareRequest) (control.Sh
 	}
 }
 
-// Shares implements control.ShareLister.
+// Shares implements control.API.
 func (s *Service) Shares(context.Context, control.SharesRequest) (control.SharesReply, error) {
 	reply := control.SharesReply{Shares: []control.SharedDir{}}
 	for _, sh := range s.shares.all() {

@@ -72,7 +72,7 @@ func (lookup hintServer) respond(ctx context.Context, g tapestry.GUID, client io
 	return err
 }
 
-// Hints implements control.Hinter.
+// Hints implements control.API.
 func (s *Service) Hints(ctx context.Context, q control.HintsRequest) (control.Hints, error) {
 	if q.Paths < 1 || q.Paths > folder.MaxEntries+1 {
 		return control.Hints{}, control.Errorf(control.BadRequest, "a folder cannot have %d paths", q.Paths)

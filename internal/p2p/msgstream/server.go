@@ -118,9 +118,8 @@ func (sv *server) start(m Message) bool {
 		defer sv.inFlight.Add(-1) // Only now, so that the limit covers replies that wait for room.
 		switch {
 		case r == nil:
-		case r.Declined: // A client takes the first of these frames that it understands.
+		case r.Declined:
 			sv.out.put(frame{typ: typeDeclined, id: id})
-			fallthrough
 		case r.Error != "":
 			sv.out.put(frame{typeError, id, []byte(r.Error)})
 		default:
