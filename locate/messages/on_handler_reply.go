@@ -6,7 +6,7 @@ import (
 )
 
 // OnHandlerReply sends the application's reply to the sender. A second reply to the same message,
-// or one after the sender's deadline, is dropped. The host keeps the reply within the wire's limits.
+// or one after the sender's deadline, is dropped. The host enforces the limits on its size.
 func (c *Carrier) OnHandlerReply(e env.Env, m *env.HandlerReply) {
 	sealed := c.inbound[m.Ticket].seal
 	r := c.removeInbound(e, m.Ticket)

@@ -181,7 +181,7 @@ func FuzzRecordBatch(f *testing.F) {
 	fuzzRecord(f, wire.BatchKind, func(seed int) proto.Message { return anyBatch.Example(seed) })
 }
 
-func FuzzRecordOrigin(f *testing.F) {
+func FuzzMessageRecord(f *testing.F) {
 	fuzzRecord(f, wire.OriginKind, func(seed int) proto.Message { return anyOrigin.Example(seed) })
 }
 
