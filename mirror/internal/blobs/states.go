@@ -1,9 +1,9 @@
 package blobs
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
-	"errors"
 	"hash"
 	"io"
 	"slices"
@@ -11,6 +11,8 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
 	"github.com/tapestry-dolr/tapestry/internal/base/shastate"
+
+	pool "github.com/libp2p/go-buffer-pool"
 )
 
 // PartSize is the size of the parts of a blob, in bytes. The last part may be smaller.
@@ -123,17 +125,18 @@ func (s *States) CommonPrefix(other *States, from int) int {
 // bytes do not have the digest.
 func ReadStates(s *States, blob io.Reader, d Digest) (err error) {
 	h := sha256.New()
-	for err == nil {
-		if _, err = io.CopyN(h, blob, PartSize); err == nil {
+	buffer := pool.Get(32 << 10)
+	defer pool.Put(buffer)
+	for n := int64(PartSize); err == nil && n == PartSize; {
+		n, err = io.CopyBuffer(h, io.LimitReader(blob, PartSize), buffer)
+		if err == nil && n == PartSize {
 			s.Add(stateOf(h))
 		}
 	}
-	if errors.Is(err, io.EOF) && Digest(h.Sum(nil)) == d {
+	if err == nil && Digest(h.Sum(nil)) == d {
 		return nil
 	}
-	if errors.Is(err, io.EOF) {
-		err = ErrWrong
-	}
+	err = cmp.Or(err, ErrWrong)
 	s.End(err)
 	return err
 }
