@@ -180,7 +180,7 @@ func (r *request) classify(consent Consent) <-chan struct{} {
 		}
 		if _, known := g.publicSince(r.Access, r.Digest.String()); !known {
 			err := r.probeAnonymously(ctx, consent.Size)
-			if consent.inherited && origin.Missing(err) && !origin.Hidden(err) {
+			if consent.inherited && isPlainlyMissing(err) {
 				return nil // a manifest may name what the registry lacks
 			}
 			if err != nil {

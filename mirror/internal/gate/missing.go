@@ -54,7 +54,7 @@ func (r *request) recordMissing(ctx context.Context, c origin.Credential) {
 	ctx, cancel := context.WithTimeout(ctx, missingTimeout)
 	defer cancel()
 	_, err := r.probe(ctx, origin.Credential{})
-	if origin.Missing(err) && !origin.Hidden(err) {
+	if isPlainlyMissing(err) {
 		r.markGone(origin.Credential{})
 	}
 	if isExplicitRefusal(err) || (err != nil && g.wasPublic(r.Access)) {

@@ -25,7 +25,7 @@ func (r *request) startCheck() *call[Consent] {
 			credential, err := r.gate.negotiate(r.Access, func(c origin.Credential) (err error) {
 				ctx := r.gate.withFreshness(ctx, r.Access, c, fresh)
 				consent, err = r.probe(ctx, c)
-				if origin.Missing(err) && !origin.Hidden(err) {
+				if isPlainlyMissing(err) {
 					r.recordMissing(ctx, c)
 				}
 				if err == nil && !consent.Exact {

@@ -123,18 +123,17 @@ func (u *request) explainRefusal(resp *http.Response) (_ bool, err error) {
 	if status == http.StatusNotFound && !u.hasCredentials() && u.cache.Gate.GetsPasswords(u.Target) {
 		u.advise(status, "the client has sent no password for the private origin "+host+"; it must look that up by the mirror's address")
 	}
-	asks, isRedirect := status == http.StatusUnauthorized, resp.Header.Get("Location") != "" && status/100 == 3
-	hides := status == http.StatusForbidden || status == http.StatusNotFound
-	if u.withheld == nil || !(asks || hides || isRedirect) {
+	got, isRedirect := answerOf(resp), resp.Header.Get("Location") != "" && status/100 == 3
+	if u.withheld == nil || !(got.refuses() || isRedirect) {
 		return false, nil
 	}
 	reason := host + " has not asked for it; if it is a private server"
 	owner, isForOther := u.cache.otherOwner(u.challenge)
 	canStop := u.isProjectPage() && strings.HasPrefix(u.UserAgent(), "pip/")
 	known, _ := u.cache.challenged.Get(u.challenge)
-	isPrivate := asks || ((canStop || !isForOther) && (known == answerOf(resp) || u.askRoot(u.whole) == answerOf(resp)))
+	isPrivate := status == http.StatusUnauthorized || ((canStop || !isForOther) && (known == got || u.askRoot(u.whole) == got))
 	if isPrivate {
-		u.cache.challenged.Put(u.challenge, answerOf(resp))
+		u.cache.challenged.Put(u.challenge, got)
 	}
 	switch {
 	case isPrivate && !isForOther:
