@@ -53,6 +53,8 @@ type situation struct {
 	// refused means that the latest response was no success, retried that the latest check of this
 	// host has failed, and appeared that a recheck has succeeded, whose body is still unread.
 	refused, retried, appeared bool
+	// same means that this success has the validators of latest.
+	same bool
 
 	phase   phase
 	hasTurn bool
@@ -76,13 +78,13 @@ func decide(s situation) action {
 		return serveFresh
 	case usable && s.latest.time.After(s.arrived): // An earlier check may name a replaced version.
 		return serveChecked
-	case s.appeared && usable && s.latest.Digest != "":
+	case s.same && usable && s.latest.Digest != "": // An earlier version would not save the download.
 		return check
 	case s.refused && !s.appeared && !usable:
 		return recheck
 	case shared && s.phase < queued && (s.appeared || !s.retried):
 		return awaitTurn
-	case checkable && s.private && shared && s.phase < sentHead && !s.noHead:
+	case checkable && s.private && shared && s.phase < sentHead && !s.noHead && !s.appeared:
 		return checkHead
 	case checkable && !shared:
 		return check

@@ -62,7 +62,9 @@ func TestDecide(t *testing.T) {
 		{"a refusal may have ended", situation{latest: representation{Status: http.StatusNotFound, time: arrived}, refused: true, private: true}, recheck},
 		{"and is never reused", situation{latest: representation{Status: http.StatusNotFound, time: now}, refused: true, hasTurn: true, phase: queued}, recheck},
 		{"the file has appeared", situation{refused: true, retried: true, appeared: true}, awaitTurn},
-		{"and another client has stored it", situation{latest: tagged, appeared: true, private: true}, check},
+		{"and another client has stored it", situation{latest: tagged, appeared: true, same: true, private: true}, check},
+		{"an earlier version needs peers, and no HEAD", situation{latest: tagged, appeared: true, private: true, hasTurn: true, phase: queued}, askPeers},
+		{"and the election", situation{latest: tagged, appeared: true, private: true, hasTurn: true, phase: askedPeers}, awaitElected},
 		{"no client waits for a check that has just failed", situation{latest: tagged, retried: true, private: true}, checkHead},
 		{"the origin has failed", situation{latest: expired, failed: true}, serveStale},
 	} {

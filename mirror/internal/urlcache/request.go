@@ -52,6 +52,7 @@ func (u *request) situation(latest representation) situation {
 		latest: latest, lost: u.lost, private: u.usesPeers(), unshared: u.cache.unshared.Has(u.name), down: u.cache.down.Has(u.Target.Host),
 		noHead: u.cache.refusesHead.Has(server) || u.cache.slowAtHead.Has(server), phase: u.phase, hasTurn: u.turn != nil, failed: u.failure != nil,
 		refused: refused || latest.Status > http.StatusOK, retried: retried, appeared: u.early != nil,
+		same: u.early != nil && httpcache.Validator(u.early.Header) == latest.Validator && httpcache.WeakTag(u.early.Header) == latest.WeakTag,
 	}
 }
 
