@@ -55,6 +55,26 @@ func TestRefusedClientsDoNotQueue(t *testing.T) {
 	})
 }
 
+// A client with a password has several names to look up, and each lookup may meet the crashed host.
+func TestRefusedClientWaitsOnceForCrashedHost(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		all := habit(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTooManyRequests) }).cluster(t, 3)
+		time.Sleep(20 * time.Second) // bubble: that of the test
+		all[2].net.Crash(2)
+		began := time.Now()
+		var clients sync.WaitGroup
+		for _, name := range "abcdefghijklmnopqrstuvwxyz" {
+			clients.Go(func() {
+				got := all[0].fetch("GET", "/"+string(name), http.Header{"Authorization": {"Basic YW5uOnNlY3JldA=="}})
+				if took := time.Since(began); got.Code != http.StatusTooManyRequests || took > 7*time.Second {
+					t.Errorf("status %d after %v", got.Code, took)
+				}
+			})
+		}
+		clients.Wait()
+	})
+}
+
 func TestGeneratedIndexGivesPackageManagerNoCookie(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := habit(func(w http.ResponseWriter, r *http.Request) {

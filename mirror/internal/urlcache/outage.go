@@ -79,10 +79,17 @@ func (u *request) awaitStale() bool {
 	}
 }
 
-// peerMayHelp reports whether a peer announces what serveStale has not received.
+// peerMayHelp reports whether a peer announces what serveStale has not received. The lookups are
+// concurrent, because each may wait for the same crashed host.
 func (u *request) peerMayHelp() bool {
-	mayBeOnPeers := func(d blobs.Digest) bool { return u.cache.Blobs.MayBeOnPeers(u.Context(), d) }
-	return u.usesPeers() && time.Since(u.arrived) < peerTimeout && slices.ContainsFunc(u.missing, mayBeOnPeers)
+	if !u.usesPeers() || time.Since(u.arrived) >= peerTimeout {
+		return false
+	}
+	found := make(chan bool, len(u.missing))
+	for _, d := range u.missing {
+		go func() { found <- u.cache.Blobs.MayBeOnPeers(u.Context(), d) }()
+	}
+	return slices.ContainsFunc(u.missing, func(blobs.Digest) bool { return <-found })
 }
 
 // serveStale serves what is stored in place of an origin that has failed, and reports whether it
