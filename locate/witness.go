@@ -11,8 +11,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
-// The nodes that an iterative lookup asks about an object are its witnesses. One with the feature
-// wire.Witnesses is asked once for all keys, and omits the node records that the requester has. It
+// The nodes that an iterative lookup asks about an object are its witnesses. One whose record is
+// known is asked once for all keys, and omits the node records that the requester has. It
 // need not be dialed either: it signs its reply to a routed query, so a node on the path can only
 // drop that reply, and the witness is then dialed after all.
 

@@ -4,11 +4,12 @@ import (
 	"testing"
 	"time"
 
+	"pgregory.net/rapid"
+
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 	"github.com/tapestry-dolr/tapestry/publish/pointers"
-	"pgregory.net/rapid"
 )
 
 // TestCallEndsExactlyOnce interleaves calls, replies, refusals, route changes, cancellations and
@@ -82,7 +83,7 @@ func testCallEndsExactlyOnce(t *testing.T, trusting bool) {
 				rt.Fatalf("call %d ended %d times\n%s", call, n, s.Env.Drain())
 			}
 		}
-		if _, jobs := s.p.Outstanding(); jobs != 0 {
+		if jobs := s.p.Outstanding(); jobs != 0 {
 			rt.Fatalf("%d calls are still waiting", jobs)
 		}
 	})

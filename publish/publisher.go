@@ -174,7 +174,5 @@ func (p *Publisher) OnActivated() { p.departure.left = false }
 // Withdrawn reports whether all objects were withdrawn for a graceful leave.
 func (p *Publisher) Withdrawn() bool { return p.departure.left }
 
-// Outstanding returns the numbers of running publications and of calls waiting for them.
-func (p *Publisher) Outstanding() (publications, calls int) {
-	return len(p.publications.singles) + len(p.publications.batches) + len(p.removals.pending), len(p.waiters.byCall) + len(p.runs.calls)
-}
+// Outstanding returns the number of calls that wait for publications.
+func (p *Publisher) Outstanding() int { return len(p.waiters.byCall) + len(p.runs.calls) }

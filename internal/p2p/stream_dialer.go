@@ -45,8 +45,7 @@ func (d *StreamDialer) OpenStream(ctx context.Context, server idspace.ID, record
 }
 
 // OpenConfirmedStream is like OpenStream, but the server confirms the stream before any data, and
-// only if it publishes the object. The caller must call AwaitConfirmed first. The server's record
-// must advertise wire.ConfirmedStreams.
+// only if it publishes the object. The caller must call AwaitConfirmed first.
 func (d *StreamDialer) OpenConfirmedStream(ctx context.Context, server idspace.ID, record *wire.SignedRecord, app string, guid idspace.ID) (network.Stream, error) {
 	return d.openBodyStream(ctx, objectProtocol(d.cfg.Network), app, guid, d.finder(server, record))
 }

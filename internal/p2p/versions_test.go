@@ -125,7 +125,7 @@ func TestFeaturesOfSeedAreInJoinError(t *testing.T) {
 		_, s := startNodes(t, 1, p2p.Config{})
 		r := newRawPeer(t, s[0])
 		hello := r.helloMessage()
-		hello.Features = uint64(wire.Features &^ wire.Witnesses)
+		hello.Features = uint64(wire.Features &^ 256)
 		r.host.SetStreamHandler(p2p.Protocol(overlay), func(network.Stream) { r.write(r.open(), frame(hello)) })
 		if err := joinError(t, s[0], r.host); !strings.Contains(err.Error(), adviceFeatures) {
 			t.Errorf("Join error = %q", err)

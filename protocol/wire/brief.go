@@ -8,7 +8,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
-// This file implements short records (feature Brief). An object record is always sent together with
+// This file implements short records. An object record is always sent together with
 // its server's node record, so its short form omits the payload type, the server ID and the public
 // key. A short node record omits only the payload type. Decoding restores the full records, because
 // signatures and hashes are computed over the full form.
