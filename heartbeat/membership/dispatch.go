@@ -63,6 +63,9 @@ func (m *Member) Reaches(id idspace.ID) (by idspace.ID) { return m.unreachable.r
 // unreachable or dead, sorted by ID.
 func (m *Member) Candidates() []idspace.ID { return m.candidates.undecided() }
 
+// Hub returns the hub of this node, even if it is still on trial, or the zero ID.
+func (m *Member) Hub() idspace.ID { return m.neighbors.hub.id }
+
 // MaybeCutOff returns the nodes that would fill an empty slot, and were found dead without asking a
 // hub that peers have named.
 func (m *Member) MaybeCutOff(now mono.Time) []idspace.ID { return m.candidates.maybeCutOff(now) }

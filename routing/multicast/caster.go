@@ -45,6 +45,8 @@ type Clients interface {
 type Members interface {
 	// Candidates returns the nodes that would fill an empty slot, and whose probes are pending.
 	Candidates() []idspace.ID
+	// Hub returns the neighbor that probably reaches all members, or zero.
+	Hub() idspace.ID
 	// MaybeCutOff returns the nodes that would fill an empty slot, and count as dead without proof.
 	MaybeCutOff(now mono.Time) []idspace.ID
 	// Reaches returns a neighbor that relays to id, or zero if there is none or id is not cut off.

@@ -72,6 +72,7 @@ func TestEndedMulticastsExpireByTheLocalClock(t *testing.T) {
 // noMembers is the Members of a node that knows only its neighbor map.
 type noMembers struct{}
 
+func (noMembers) Hub() idspace.ID                    { return idspace.ID{} }
 func (noMembers) Candidates() []idspace.ID           { return nil }
 func (noMembers) MaybeCutOff(mono.Time) []idspace.ID { return nil }
 func (noMembers) Reaches(idspace.ID) idspace.ID      { return idspace.ID{} }

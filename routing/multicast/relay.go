@@ -1,6 +1,7 @@
 package multicast
 
 import (
+	"cmp"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -104,15 +105,17 @@ func (c *Caster) canServe(s *multicastState, b *branch, id idspace.ID) bool {
 	return space.CommonPrefix(id, prefix) >= digits
 }
 
-// relayInsertion sends the insertion s to the slots whose members are all cut off. The join waits
-// until they have the news, or their next multicast would omit the new member. It does not wait for
-// their probes: they often cannot reach the joining node either, and need seconds to find out.
+// relayInsertion sends the insertion s to the slots whose members are all cut off or, if there is a
+// hub, still being dialed. The join waits until they have the news, or their next multicast would
+// omit the new member. It does not wait for their probes: they often cannot reach the joining node
+// either, and need seconds to find out.
 func (c *Caster) relayInsertion(e env.Env, s *multicastState) {
 	var served []*branch
 	isMember := func(n neighbormap.Neighbor) bool { return !s.inserts(n.ID) && !c.Tables.Map.Pinned(n.ID) }
-	for _, id := range c.Tables.Away {
+	for _, id := range slices.Concat(c.Tables.Away, c.Members.Candidates()) {
 		level := c.Tables.Space.CommonPrefix(c.cfg.Self, id)
-		b := &branch{kind: slotBranch, level: level, digit: c.Tables.Space.Digit(id, level), to: id, via: c.Members.Reaches(id)}
+		b := &branch{kind: slotBranch, level: level, digit: c.Tables.Space.Digit(id, level), to: id}
+		b.via = cmp.Or(c.Members.Reaches(id), c.Members.Hub())
 		hasMember := slices.ContainsFunc(c.Tables.Map.Slot(level, b.digit), isMember)
 		if s.covers(level) && !hasMember && !s.inserts(id) && !b.via.IsZero() && !slices.ContainsFunc(served, b.sameSubtree) {
 			served = append(served, b)

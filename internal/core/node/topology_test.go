@@ -153,6 +153,15 @@ func (n *net) checkNonTransitive(blocksJoins bool, pause time.Duration) {
 	}
 }
 
+// A surrogate that is still dialing most members announces a join through the hub.
+func TestJoinAtSurrogateThatHasJustJoined(t *testing.T) {
+	t.Parallel()
+	n := newNet(t, 550720)
+	n.randomDistances()
+	n.growNonTransitive(true)
+	n.checkRandomMulticast(true)
+}
+
 // All members multicast at the moment at which each join returns.
 func TestMulticastRightAfterJoin(t *testing.T) {
 	t.Parallel()
