@@ -81,7 +81,10 @@ func (c *checker) run(ctx context.Context) {
 		calls.SetLimit(maxConcurrentChecks)
 		for id, reads := range c.takeDue(all) {
 			calls.Go(func() error {
-				c.check(ctx, id, reads)
+				// A recovery that is just giving up ignores the first read.
+				if lost := c.check(ctx, id, reads); len(lost) > 0 && job.Sleep(ctx, recoveryTimeout+recoveryInterval) {
+					c.check(ctx, id, lost)
+				}
 				return nil
 			})
 		}
@@ -105,12 +108,16 @@ func (c *checker) takeDue(all bool) map[idspace.ID][]*wire.RegisterRequest {
 	return reads
 }
 
-// check sends reads to one member, which makes it recover the records that it has lost.
-func (c *checker) check(ctx context.Context, id idspace.ID, reads []*wire.RegisterRequest) {
+// check sends reads to one member, which makes it recover the records that it has lost. It
+// returns the reads of those.
+func (c *checker) check(ctx context.Context, id idspace.ID, reads []*wire.RegisterRequest) (lost []*wire.RegisterRequest) {
 	for failures := 0; len(reads) > 0 && failures < checkAttempts && ctx.Err() == nil; {
 		within, cancel := context.WithTimeout(ctx, checkTimeout)
 		_, err := c.service.send(within, id, reads[0])
 		cancel()
+		if errors.Is(err, ErrLost) {
+			lost = append(lost, reads[0])
+		}
 		if err == nil || errors.Is(err, ErrUnfit) {
 			reads = reads[1:]
 			continue
@@ -118,6 +125,7 @@ func (c *checker) check(ctx context.Context, id idspace.ID, reads []*wire.Regist
 		failures++
 		job.Sleep(ctx, checkRetryInterval)
 	}
+	return lost
 }
 
 // watchRivals finds the registers that were created twice, with different members, as can happen on

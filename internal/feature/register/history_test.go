@@ -90,7 +90,7 @@ func (w *world) run(i int, up bool) {
 // In each phase, at most one member is down, and any other node may be. One member loses its disk,
 // possibly several times.
 func TestRegisterKeepsUpdatesDespiteLostDisk(t *testing.T) {
-	seeds := append(sizetest.Search(t, 1, sizetest.Of(1, 2, 200)), sizetest.Regressions[uint64](3, 915000389)...)
+	seeds := append(sizetest.Search(t, 1, sizetest.Of(1, 2, 200)), sizetest.Regressions[uint64](3, 915000389, 550701)...)
 	withWorld(t, seeds, 3, func(w *world) {
 		const wiped = 0
 		for range 4 {
