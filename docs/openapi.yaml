@@ -61,6 +61,7 @@ paths:
                   Providers: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/PeerRecord"}}
             application/x-ndjson:
               schema: {$ref: "#/components/schemas/PeerRecord"}
+        "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Foreign"}
         "422": {$ref: "#/components/responses/BadKey"}
         "429": {$ref: "#/components/responses/RateLimit"}
@@ -142,6 +143,7 @@ paths:
                   Peers: {type: array, nullable: true, items: {$ref: "#/components/schemas/PeerRecord"}}
             application/x-ndjson:
               schema: {$ref: "#/components/schemas/PeerRecord"}
+        "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Foreign"}
         "422": {$ref: "#/components/responses/BadKey"}
         "429": {$ref: "#/components/responses/RateLimit"}

@@ -111,7 +111,7 @@ func forbidUnknownFields(ref *openapi3.SchemaRef) {
 func (e exchange) rejectsRoute() bool {
 	switch e.Status {
 	case http.StatusBadRequest:
-		return strings.Contains(string(e.Body), "is not a path of")
+		return strings.Contains(string(e.Body), "is not a path of") || strings.Contains(string(e.Body), "is not a route of")
 	case http.StatusNotFound:
 		return string(e.Body) == "404 page not found\n"
 	}
