@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror"
@@ -118,6 +119,7 @@ func testPasswords(t *testing.T, forgets bool) {
 						restart(0)
 					}
 				}
+				synctest.Wait() // The mirror probes the origins after it has responded.
 				if slices.Contains(origin.seen, "b one") && !c.shared {
 					t.Errorf("b has seen the password of a: %q", origin.seen)
 				}

@@ -52,8 +52,8 @@ func expose(t *testing.T, f *tunnel.Forwarder, backend, check string) events {
 	return e
 }
 
-// connect waits for the given number of replicas, and returns a function that dials the service.
-func connect(t *testing.T, o *tapestrytest.Overlay, replicas string) func() *net.TCPConn {
+// listen waits for the given number of replicas, and returns the local address of the service.
+func listen(t *testing.T, o *tapestrytest.Overlay, replicas string) string {
 	e := make(events, 100)
 	spec := tunnel.ConnectSpec{Name: "svc", Listen: "127.0.0.1:0", Prefer: "preferred"}
 	if _, err := newForwarder(t, o, "").Connect(t.Context(), spec, e.report); err != nil {
@@ -61,6 +61,12 @@ func connect(t *testing.T, o *tapestrytest.Overlay, replicas string) func() *net
 	}
 	address := e.await("is reachable at ")
 	e.await("replicas available: " + replicas)
+	return address
+}
+
+// connect is like listen, but returns a function that dials the service.
+func connect(t *testing.T, o *tapestrytest.Overlay, replicas string) func() *net.TCPConn {
+	address := listen(t, o, replicas)
 	return func() *net.TCPConn {
 		c, err := net.Dial("tcp", address)
 		if err != nil {
@@ -131,7 +137,12 @@ func TestPublishedOnlyWhileCheckPasses(t *testing.T) {
 	}
 	status.Store(http.StatusInternalServerError)
 	e.await("is not published")
-	if _, err := io.ReadAll(connect(t, o, "0")()); err == nil {
+	c, err := net.Dial("tcp", listen(t, o, "0"))
+	if err == nil { // The reset may arrive before the dial returns.
+		defer c.Close()
+		_, err = io.ReadAll(c)
+	}
+	if err == nil {
 		t.Error("a connection without a replica was not reset")
 	}
 }
