@@ -21,7 +21,7 @@ type MulticastReport struct {
 	// Failed counts the subtrees of the overlay that did not respond, and for RouteToAll also the
 	// individual servers. A subtree has an unknown number of nodes, some of which may have received
 	// the message. See Multicast for members that cannot connect to each other. A node that may be
-	// cut off from its overlay reports at least one (docs/absence.md).
+	// cut off from its overlay reports at least one (docs/library/calls.md#absent-or-unknown).
 	Failed int
 }
 
@@ -62,7 +62,8 @@ const RouteToAllTimeout = fanout.MaxSendTime
 //
 // A handler may call RouteToAll, also for its own object, and should pass on its context. A call
 // does not wait behind an earlier handler that may be waiting for it, nor behind any for more than
-// 5 s. It then counts that server as failed, and the message stays queued there.
+// 5 s, or 250 ms if that server has itself called RouteToAll meanwhile. It then counts that server
+// as failed, and the message stays queued there.
 //
 // The report counts every known server that has not confirmed the message as failed. Such a server
 // still receives it, from this node or from another server, if it recovers within the limits of
@@ -70,6 +71,14 @@ const RouteToAllTimeout = fanout.MaxSendTime
 // handler was slow. Nor do they wait while it catches up, unless they outpace its handler. A server
 // without a datastore refuses the retransmission of a message that was first sent before, or within
 // a second after, its start, because it cannot rule out a duplicate.
+//
+// The order, and repair by other servers, need clocks that agree within a minute. Beyond about 100
+// servers, one that is down may get a message only while the sender runs. In an open overlay, a
+// malicious member can cause the same.
+//
+// A message counts as handled if its server crashes when it is due, and Missed can then include
+// handled messages of concurrent calls. A restarted sender loses the messages of the moment before
+// its crash, or all if it has no datastore. Servers that lack these may skip them uncounted.
 //
 // The cost is one message per server. If the object has more servers than its roots store (about
 // 100; see [Limits]), the message is multicast to all nodes instead, and nodes that are not servers

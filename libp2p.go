@@ -58,6 +58,9 @@ func (n *Node) Routing() *Routing { return &Routing{node: n} }
 // never calls [Routing.Withdraw], such as boxo's provider system and libp2p's discovery. ttl is at
 // least a second, or 0 for no expiry, which is the default except with [NewRouting].
 //
+// ttl must exceed the interval at which that code repeats its announcements. For libp2p's
+// discovery, that is 2 h 37 min.
+//
 // The node withdraws expired content within about a minute. With a datastore, deadlines survive
 // restarts, and time passes while the node is stopped. Starting without the option discards them.
 //

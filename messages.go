@@ -77,7 +77,7 @@ func Raced() SendOption { return func(s *sendOptions) { s.raced = true } }
 // reply of that server's [Handler]. Servers that are about equally near share the messages, unless
 // this node is one itself. A server is avoided while another is clearly likelier to reply within
 // ctx's deadline, or much quicker. One whose handler returns [ErrDeclined] passes the message on to
-// the next. See "Which replica gets a message" in docs/guarantees.md.
+// the next. See "Which replica gets a message" in docs/library/calls.md.
 //
 // The message is delivered at most once, unless [Raced] is given. If RouteToObject cannot tell
 // whether the message arrived, it fails with [ErrMaybeDelivered] instead of trying another server.
@@ -86,6 +86,10 @@ func Raced() SendOption { return func(s *sendOptions) { s.raced = true } }
 //
 // While all servers have as many messages as they accept, the call waits for up to half of its
 // time, and then fails with [ErrBusy]. Calls to other applications and servers are not affected.
+//
+// A call chooses among the 16 nearest servers. It looks for others if those all fail or decline,
+// but not if they are merely slow. The node tracks failures separately for its 256 most recently
+// called objects. Beyond that, one failing object can move other calls away from its server.
 //
 // An error from the handler is returned as a [HandlerError], together with a Delivery that
 // identifies the server.

@@ -56,6 +56,26 @@ func overlayOf(n *Node) *overlay.Node { return stack.Of(n).Overlay }
 //
 // The caller keeps ownership of the host, and must close the node before closing the host. If New
 // fails, it leaves nothing running.
+//
+// The node obeys the host's gater, resolver and limits. It adds addresses that expire within an
+// hour, and announces none that the AddrsFactory would remove. Close removes its handlers, tags and
+// protections, and leaves the connections open.
+//
+// With [HostOptions], the node protects all connections that it needs from the connection manager.
+// Otherwise, it protects those to:
+//   - its leaf set, the top two levels of its neighbor map, and a client's routers, at most 46;
+//   - the services that it has dialed;
+//   - other members except backups, up to half the low-water mark, but at least 40;
+//   - clients, up to half the low-water mark;
+//   - callers of its services and large transfers, up to half the low-water mark.
+//
+// Without [NATOptions] or HostOptions, the node closes no connection, so one to a crashed host
+// lasts 30 to 40 s. With them, it closes those that are broken or superseded, or lead to a removed
+// host.
+//
+// After ten failed tests of one IPv4 address or IPv6 /56, the node makes only one in 6 s, so that
+// libp2p's default rate limit admits the peer when it returns. That does not apply with HostOptions
+// or NullResourceManager.
 func New(h host.Host, opts ...Option) (*Node, error) {
 	s, err := collect(opts)
 	if err == nil && h == nil {
@@ -149,7 +169,7 @@ func (n *Node) ID() ID { return n.id }
 
 // A State is a stage in the life cycle of a [Node]. A node passes through the states in order, and
 // may skip some. The only step back is from StateJoining to StateNew, when a join fails.
-// docs/guarantees.md has a table of what each call does in each state.
+// docs/library/calls.md has a table of what each call does in each state.
 type State uint8
 
 // The states of a node.

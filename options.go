@@ -271,8 +271,14 @@ func WithoutJoinWait() Option {
 // handlers before calling Join, because requests for these objects can arrive immediately.
 //
 // Several nodes of a process may share store. A node with a new key, which libp2p creates by
-// default at each start, takes over the values of the stopped nodes that had the same secret, and
-// deletes expired data of keys that were used only once. Objects and registers stay with their key.
+// default at each start, takes over the values of the stopped nodes that had the same network name
+// and first secret. Objects, neighbors and registers stay with their key.
+//
+// Such a node also cleans up after keys that were used for only one run. It deletes their values
+// once it has copied them, and the rest two days after the run. It spares the latest key, and up to
+// eight of the last two hours, which other processes may be using. The data of a key that has
+// registers, stores, a roster or objects without an expiry stays, so give such a program a lasting
+// key.
 //
 // Each publish and withdrawal is persisted before it is sent. If the write fails, the call returns
 // [ErrDatastore] and sends nothing. If store has a method Err() error that explains why writes are
@@ -373,15 +379,16 @@ func HostOptions(maxLinks int) libp2p.Option {
 
 // NATOptions is [HostOptions] without the managers, so it fits beside a program's own in any order.
 //
-// It turns on NAT traversal (docs/networking.md): the node tests whether it can be dialed, and if
-// not, uses its routers as relays and punches holes. libp2p.DisableRelay turns that off. A member
-// relays only for the nodes of its overlay. An ACL given to libp2p.EnableRelayService applies too,
-// and limits given there take the place of [WithRelayLimits]. Set them with relay.WithLimit:
-// relay.WithResources also replaces the number of clients for which the node relays.
+// It turns on NAT traversal (docs/operations/network.md): the node tests whether it can be dialed,
+// and if not, uses its routers as relays and punches holes. libp2p.DisableRelay turns that off. A
+// member relays only for the nodes of its overlay. An ACL given to libp2p.EnableRelayService
+// applies too, and limits given there take the place of [WithRelayLimits]. Set them with
+// relay.WithLimit: relay.WithResources also replaces the number of clients for which the node
+// relays.
 //
 // It also keeps libp2p from blocking dials after long runs of failures, so that the node recovers
 // quickly from an outage. And it lets the node close connections that have stopped working, which
-// it never does on another host of the program's (docs/limits.md).
+// it never does on another host of the program's (docs/library/features.md).
 func NATOptions() libp2p.Option { return libp2p.ChainOptions(limits.DialOptions, nat.HostOptions) }
 
 // A Mode is the way in which a node participates in the overlay. See [WithMode].

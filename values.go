@@ -170,7 +170,7 @@ func After(token []byte) MergeOption {
 // add a writer to a value that has 1024. An update that removes something always fits, and updates
 // that have been acknowledged are merged regardless of the limits. Each node is one writer, unless
 // it restarts with a new key or without a datastore, or cannot find its previous update in a
-// partition.
+// partition. After a partition, a value can grow to 1 MiB, so that no update is lost.
 //
 // A value lasts while any node reads or updates it. It expires 48 hours after its last use, or up
 // to about an hour earlier if that was a read.
