@@ -11,7 +11,7 @@ func tapestryExperiments() []Experiment {
 		Flags:    "--warm --fast --objects=0 --join-every=1s --duration=20s",
 		Variants: []string{"--nodes=100", "--nodes=1000", "--nodes=4000"},
 		Claims: []Claim{{
-			Text: "A route takes about log₁₆ N hops.", Source: "Tapestry §III-B†",
+			Text: "A route takes about log₁₆ N hops.", Source: "Tapestry, second-hand",
 			Criterion: "a mean of at most half a hop more, with 100, 1,000 and 4,000 nodes",
 			format:    "%.2f, %.2f and %.2f hops; log₁₆ N is %.2f, %.2f and %.2f",
 			Plot:      PlotHops, test: hopsAreNearLogN,
@@ -31,7 +31,7 @@ func tapestryExperiments() []Experiment {
 			format:    "%.2f, and %.1f without proximity",
 			Plot:      PlotNodeStretch, test: nearNodeStretchIsLow,
 		}, {
-			Text: "Choosing near neighbors cuts latency by 24%, or by 42% for more traffic.", Source: "Bamboo §4.3†",
+			Text: "Choosing near neighbors cuts latency by 24%, or by 42% for more traffic.", Source: "Bamboo, second-hand",
 			Criterion: "at least 24%, without churn",
 			format:    "median %.0f ms instead of %.0f",
 			Plot:      PlotLatency, test: proximityCutsLatency,
@@ -47,7 +47,7 @@ func tapestryExperiments() []Experiment {
 			Plot:      PlotObjectStretch, runs: []int{0}, test: farObjectStretchIsLow,
 		}, {
 			Text: "Additional pointers lower the p90 stretch to a near object, from about 16 to 10 or less.", Source: "Tapestry fig. 15",
-			Criterion: "by that share, for at-most-once messages",
+			Criterion: "at least 37.5% lower, for at-most-once messages",
 			format:    "%.1f instead of %.1f; raced ones have %.1f instead of %.1f",
 			Plot:      PlotPointers, test: pointersHelpNearObjects,
 		}},
@@ -78,7 +78,7 @@ func bambooExperiments() []Experiment {
 		Flags:    "--warm --fast --nodes=1000 --objects=0 --transport=datagram --bandwidth=30e3 --session-median=10m --warmup=30s --duration=40s",
 		Variants: []string{"--recovery=periodic", "--recovery=reactive"},
 		Claims: []Claim{{
-			Text: "Under heavy churn, periodic recovery sends less than reactive recovery.", Source: "Bamboo §4.1†",
+			Text: "Under heavy churn, periodic recovery sends less than reactive recovery.", Source: "Bamboo, second-hand",
 			Criterion: "less traffic, with sessions of 10 minutes and 30 kbit/s for frames",
 			format:    "%.1f against %.1f kB/s of frames, and %.1f against %.1f with QUIC",
 			Plot:      PlotRecovery, test: periodicSendsLess,

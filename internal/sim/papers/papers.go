@@ -22,7 +22,7 @@ type Experiment struct {
 // Claim is a statement of a paper. Judge sets the fields from Result on.
 type Claim struct {
 	Text      string `json:"claim"`     // with the paper's figure
-	Source    string `json:"source"`    // a final † means unconfirmed; see Caveats
+	Source    string `json:"source"`    // the paper and the place in it; see Caveats
 	Criterion string `json:"criterion"` // what the result must show
 	Plot      Plot   `json:"-"`
 
@@ -54,9 +54,9 @@ const (
 )
 
 // Caveats accompanies the verdicts.
-const Caveats = `† Not confirmed in the paper's text. Figures with "about" are read from its plots.
-The generated network obeys the triangle inequality, and --warm starts with ideal tables.
-Both favor this implementation. Frames are the protocol's messages, without QUIC's costs.`
+const Caveats = `Second-hand claims come from summaries, and figures with "about" from the papers' plots.
+Simulated hops take no CPU time, the generated network obeys the triangle inequality, and --warm
+starts with ideal tables. All this favors this implementation. Frames exclude QUIC's costs.`
 
 // Args returns the flags of "tapestry sim" for run i.
 func (e *Experiment) Args(i int) string { return strings.TrimSpace(e.Flags + " " + e.Variants[i]) }
