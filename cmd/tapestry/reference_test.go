@@ -28,7 +28,7 @@ const generatedMarker = "<!-- The rest of this page is generated from the help t
 
 func TestReferenceIsCurrent(t *testing.T) {
 	root := new(cli).root()
-	for name, want := range map[string]string{"docs/settings.md": settingsReference(root), "docs/commands.md": commandsReference(root)} {
+	for name, want := range map[string]string{"docs/reference/settings.md": settingsReference(root), "docs/reference/commands.md": commandsReference(root)} {
 		path := filepath.Join(repository, name)
 		page, err := os.ReadFile(path)
 		if err != nil {
