@@ -66,7 +66,7 @@ objects through it.
 Start a daemon on each host, publish files on some hosts and get them on the others. Most
 commands connect to a local daemon: the one selected by --state, otherwise the current user's,
 otherwise the systemd service. The commands daemon, join, demo, sim, id, admit, version, completion,
-mirror install and mirror uninstall do not need a running daemon.`,
+config check, mirror install and mirror uninstall do not need a running daemon.`,
 		Example: `  tapestry demo
   tapestry daemon
   tapestry invite
