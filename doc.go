@@ -70,7 +70,8 @@
 //   - It fails with [ErrNotFound]: the roots agree that the object has no server. If the last
 //     server became unresponsive, the error is also a [*SilentError].
 //   - It fails with [ErrUnknown]: the roots could not be reached, or this node may be cut off from
-//     the rest of the overlay (docs/absence.md). The object may or may not exist.
+//     the rest of the overlay (docs/library/calls.md#absent-or-unknown). The object may or may not
+//     exist.
 //
 // # Messages
 //
@@ -103,8 +104,8 @@
 //
 // Programs that follow the manual of release 0.10.0 keep working, apart from the upgrade steps in
 // CHANGELOG.md, and their nodes share an overlay with this release. The data of all releases opens.
-// Nodes speak the libp2p protocol /tapestry/NETWORK/1.0.0, and docs/protocol.md specifies how they
-// negotiate versions and features. The JSON encoding of [Status] only gains fields.
+// Nodes speak the libp2p protocol /tapestry/NETWORK/1.0.0, and docs/protocol/README.md specifies
+// how they negotiate versions and features. The JSON encoding of [Status] only gains fields.
 //
 // # Source tree
 //

@@ -33,9 +33,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/service"
 )
 
-// libraryTable returns the cells of the table in docs/guarantees.md that begins with header.
+// libraryTable returns the cells of the table in docs/library/calls.md that begins with header.
 func libraryTable(t *testing.T, header string) [][]string {
-	return tableIn(t, "docs/guarantees.md", header)
+	return tableIn(t, "docs/library/calls.md", header)
 }
 
 func tableIn(t *testing.T, path, header string) (rows [][]string) {
@@ -102,7 +102,7 @@ func newLifeFixture(t *testing.T, state string, opts ...tapestry.Option) *lifeFi
 
 func (f *lifeFixture) join(ctx context.Context) error { return f.Join(ctx, *host.InfoFromHost(f.seed)) }
 
-// calls returns the node's calls by their names in docs/guarantees.md.
+// calls returns the node's calls by their names in docs/library/calls.md.
 func (f *lifeFixture) calls(t *testing.T) map[string]func(context.Context) error {
 	g, own, errorOf := lifeObject, nodetest.GUIDs(1), nodetest.ErrorOf[tapestry.Delivery]
 	name, signed := ipnsRecord(t, 1, 1)
@@ -225,8 +225,8 @@ func (f *lifeFixture) derivedCalls(t *testing.T) map[string]func(context.Context
 	}
 }
 
-// Every call ends by its deadline as docs/guarantees.md says, also behind a longer call. Its error
-// then matches context.DeadlineExceeded.
+// Every call ends by its deadline as docs/library/calls.md says, also behind a longer call. Its
+// error then matches context.DeadlineExceeded.
 func TestDeadlineTable(t *testing.T) {
 	t.Parallel()
 	results := map[string]error{
@@ -301,13 +301,13 @@ func TestDeadlineTableIsComplete(t *testing.T) {
 			qualified := reflect.TypeOf(receiver).Elem().Name() + "." + m.Name
 			takesContext := m.Type.NumIn() > 1 && m.Type.In(1) == reflect.TypeFor[context.Context]()
 			if takesContext && !slices.Contains(listed, m.Name) && !slices.Contains(listed, qualified) {
-				t.Errorf("the table of deadlines in docs/guarantees.md lacks %s", qualified)
+				t.Errorf("the table of deadlines in docs/library/calls.md lacks %s", qualified)
 			}
 		}
 	}
 }
 
-// Every call does in every state what the table in docs/guarantees.md says.
+// Every call does in every state what the table in docs/library/calls.md says.
 func TestLifeCycleTable(t *testing.T) {
 	t.Parallel()
 	results := map[string]error{

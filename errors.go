@@ -19,8 +19,9 @@ var (
 	// unresponsive, the error is also a [*SilentError].
 	ErrNotFound = overlay.ErrNotFound
 	// ErrUnknown means that too few of the responsible nodes replied to give a definite result, or
-	// that they may be cut off from the rest of the overlay (docs/absence.md). After a lookup, the
-	// object may or may not exist; after an update, the update may or may not take effect.
+	// that they may be cut off from the rest of the overlay
+	// (docs/library/calls.md#absent-or-unknown). After a lookup, the object may or may not exist;
+	// after an update, the update may or may not take effect.
 	ErrUnknown = overlay.ErrUnknown
 	// ErrNotJoined means that this node is not an active member of an overlay.
 	ErrNotJoined = overlay.ErrNotJoined

@@ -117,7 +117,7 @@ type PublishReport struct {
 }
 
 // Cost is the publish traffic that the node sent during a call. It includes concurrent calls and
-// renewals, but not traffic forwarded by other nodes. See docs/scale.md.
+// renewals, but not traffic forwarded by other nodes. See docs/operations/sizing.md.
 type Cost struct {
 	Messages uint64 `json:"messages"`
 	Bytes    uint64 `json:"bytes"`

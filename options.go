@@ -388,7 +388,7 @@ func HostOptions(maxLinks int) libp2p.Option {
 //
 // It also keeps libp2p from blocking dials after long runs of failures, so that the node recovers
 // quickly from an outage. And it lets the node close connections that have stopped working, which
-// it never does on another host of the program's (docs/library/features.md).
+// it never does on another host of the program's (see [New]).
 func NATOptions() libp2p.Option { return libp2p.ChainOptions(limits.DialOptions, nat.HostOptions) }
 
 // A Mode is the way in which a node participates in the overlay. See [WithMode].

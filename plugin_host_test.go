@@ -19,7 +19,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
-// docs/limits.md lists what a node does to the program's host.
+// The doc comment of New lists what a node does to the program's host.
 func TestCloseRestoresTheHost(t *testing.T) {
 	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
 		all := routingOverlay(t, net, 4)

@@ -4,7 +4,7 @@ import "github.com/tapestry-dolr/tapestry/internal/p2p"
 
 // A Responsibility says which keys a node was the root of at one moment, as far as it knew. The
 // root of a key is the node that [Node.Query] reaches. It is the replicaSet and the update of the
-// Common API; see "Routing by key" in docs/library-more.md.
+// Common API; see "Routing by key" in docs/library/features.md.
 //
 // Responsibility is no lock: while nodes join, fail or are cut off, several may claim one key, or
 // none. [Register.Lead] elects a single leader.

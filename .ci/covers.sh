@@ -35,8 +35,8 @@ covers stress internal/test
 covers chaos internal/{overlay,feature} internal/test/chaos
 
 covers simulations "${core[@]}" "${simulator[@]}"
-covers comparison "${core[@]}" "${simulator[@]}" cmd/tapestry/internal/simcmd docs/simulation.md
-covers papers "${core[@]}" "${simulator[@]}" cmd/tapestry/internal/simcmd docs/paper.md
+covers comparison "${core[@]}" "${simulator[@]}" cmd/tapestry/internal/simcmd docs/measurements/simulator.md
+covers papers "${core[@]}" "${simulator[@]}" cmd/tapestry/internal/simcmd docs/measurements/papers.md
 covers scenarios "${core[@]}" "${simulator[@]}"
 covers statistics "${core[@]}" "${simulator[@]}"
 covers collusion locate routing "${simulator[@]}"
@@ -93,8 +93,8 @@ covers plugin internal/p2p .ci/checks/plugin .ci/netns.sh
 covers network internal/p2p .ci/checks/network .ci/netns.sh
 covers roaming internal/p2p "${services[@]}" apps/tunnel .ci/checks/roaming .ci/netns.sh
 covers services "${services[@]}" apps/tunnel .ci/checks/services
-covers store_clients "${stores[@]}" docs/stores.md .ci/checks/store-clients
-covers package_cache "${mirror[@]}" docs/packages.md .ci/checks/package-cache
+covers store_clients "${stores[@]}" docs/guides/stores.md .ci/checks/store-clients
+covers package_cache "${mirror[@]}" docs/guides/packages.md .ci/checks/package-cache
 covers cluster deploy .ci/interop/kubernetes
 covers release "${modules[@]}" deploy
 covers debian deploy .ci/checks/debian

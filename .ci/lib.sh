@@ -1,7 +1,8 @@
 # Functions shared by the scripts in .ci. Source this file from the repository root.
 # shellcheck shell=bash
 
-# The commit of the latest release, whose programs and nodes keep working (docs/protocol.md §9).
+# The commit of the latest release, whose programs and nodes keep working
+# (docs/protocol/README.md §9).
 # shellcheck disable=SC2034 # used by callers
 latest_release=5894b4f2
 

@@ -1,6 +1,6 @@
 // Package admission implements the certificates of overlays with restricted membership. An operator
 // signs one certificate for each member. It contains the overlay's name, the member's peer ID and
-// an expiry time (docs/protocol.md §4.8).
+// an expiry time (docs/protocol/README.md §4.8).
 //
 //	text, err := admission.Certificate{
 //		Network: "default", Peer: member, Until: time.Now().AddDate(1, 0, 0), Serial: admission.NewSerial(),

@@ -27,7 +27,7 @@
 // If the node has a datastore, HTTP servers beside it can register under /tapestry/v1/stores, and
 // announce their objects. Lookups then return their URLs while they pass a health check, and
 // GET /tapestry/v1/nearest/{object} redirects to the nearest. /tapestry/v1/paths/{app}/ is a base
-// URL that does the same for paths. docs/stores.md is the guide.
+// URL that does the same for paths. docs/guides/stores.md is the guide.
 //
 // GET /tapestry/v1/node names the node, so that others can join by it (Seeds). /healthz and /readyz
 // are health checks.

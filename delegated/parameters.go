@@ -44,7 +44,7 @@ func checkRoute(mux *http.ServeMux, pattern string, r *http.Request) error {
 				return nil // The status is 405.
 			}
 		}
-		return fmt.Errorf("%w: %.200s is not a route of this API; see docs/http.md for those below /routing/v1/ and /tapestry/v1/", errRequest, r.URL.Path)
+		return fmt.Errorf("%w: %.200s is not a route of this API; see docs/guides/stores.md#the-http-api for those below /routing/v1/ and /tapestry/v1/", errRequest, r.URL.Path)
 	}
 	if pattern == pathsPattern || r.URL.RawQuery == "" { // The query of a path is for its origin.
 		return nil

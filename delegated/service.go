@@ -38,7 +38,8 @@ const (
 )
 
 // Config configures a service. The zero value serves lookups and rejects publish requests. In a
-// private overlay, it refuses the web pages of other hosts (docs/http.md).
+// private overlay, it refuses the web pages of other hosts
+// (docs/operations/access.md#web-pages-and-host-names).
 type Config struct {
 	// Token is the bearer token that clients must send in the Authorization header to publish or
 	// withdraw objects. If it is empty, all such requests are rejected.
@@ -58,7 +59,8 @@ type Config struct {
 	// the token may make as many again. Zero means DefaultRequests.
 	Requests int
 	// Names converts an object name in a URL to a GUID. If nil, tapestry.ParseGUID is used for all
-	// applications. A name that begins with "./" is a path (docs/stores.md), and is not passed to it.
+	// applications. A name that begins with "./" is a path (docs/guides/stores.md), and is not
+	// passed to it.
 	Names func(app tapestry.AppID, name string) (tapestry.GUID, error)
 	// Registry receives the metrics of Delegated Routing V1, and of the requests that Rate and
 	// Requests refuse. If nil, no metrics are exported.

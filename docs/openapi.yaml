@@ -4,7 +4,7 @@ info:
   version: "1"
   description: |
     The API of `tapestry daemon --http`, and the probes and metrics of `--health` and `--admin`.
-    Tags name the listeners of each operation. See http.md for examples and limits.
+    Tags name the listeners of each operation. See guides/stores.md for examples and limits.
 
     Later releases may add fields. Errors are plain text. HEAD works wherever GET does. The schema
     of an `application/x-ndjson` stream describes one line.
@@ -13,7 +13,7 @@ info:
     take. An unknown method has status 405, or 501 below `/routing/v1`, which is the
     [Delegated Routing V1 API](https://specs.ipfs.tech/routing/http-routing-v1/).
 
-    In a private overlay, status 403 also means that a web page or host name is refused (http.md).
+    In a private overlay, status 403 also means that a web page or host name is refused (operations/access.md).
 servers:
   - url: http://{address}
     variables:
@@ -344,7 +344,7 @@ paths:
     get:
       operationId: listStores
       tags: [http]
-      summary: Describe the daemon's content stores. See stores.md.
+      summary: Describe the daemon's content stores. See guides/stores.md.
       security: [{token: []}]
       responses:
         "200":
@@ -606,7 +606,7 @@ paths:
     get:
       operationId: metrics
       tags: [health]
-      summary: Read the metrics that monitoring.md lists.
+      summary: Read the metrics that operations/monitoring.md lists.
       responses:
         "200":
           description: A Prometheus exposition format, as chosen by Accept.

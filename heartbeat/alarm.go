@@ -13,7 +13,7 @@ import (
 // has recently suspected one neighbor becomes cautious: before it sends a message to an object's
 // server, it checks that the server is alive (links.Table.Doubtful). But beacons are rare in a
 // stable overlay, so most nodes would take seconds to suspect any neighbor. The first nodes to
-// notice the failure therefore send their neighbors an alarm (docs/adr/0040-alarm.md).
+// notice the failure therefore send their neighbors an alarm (docs/design/failures.md#alarms).
 
 const (
 	// stableAfter is how long a node must have gone without suspecting a neighbor before it may raise

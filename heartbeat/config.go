@@ -14,7 +14,7 @@ type Config struct {
 	Fastest, Slowest time.Duration
 	// Stale is the target fraction of neighbors that are dead but not yet detected. The beacon period
 	// is chosen to meet this target at the current failure rate, assuming one beacon per period and no
-	// death hints from peers. The default is 0.15 (docs/adr/0028-maintenance-under-churn.md).
+	// death hints from peers. The default is 0.15 (docs/design/membership.md#high-churn).
 	Stale float64
 	// DeathProbes is the number of unanswered beacons after which a suspect is declared dead. The
 	// default is 4; a value of 3 caused false positives even in a stable overlay.

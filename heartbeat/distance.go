@@ -9,7 +9,7 @@ import (
 )
 
 // Routine beacons sample an idle link only every few minutes. So a link gets further ones while its
-// distance is in use, or may be changing (docs/adr/0100-one-distance.md).
+// distance is in use, or may be changing (docs/design/membership.md#distances).
 
 const (
 	// A distance is in use from the second time within useInterval that a lookup finds it stale.

@@ -1,6 +1,7 @@
-// Package leafset implements the leaf set of Pastry and Bamboo ([6] and [4] in docs/papers.md): a
-// node's closest neighbors on the ring of IDs, perSide in each direction. In this package, "member"
-// means a member of the Set. In a small overlay, a member may be on both sides.
+// Package leafset implements the leaf set of Pastry and Bamboo ([6] and [4] in
+// docs/measurements/papers.md): a node's closest neighbors on the ring of IDs, perSide in each
+// direction. In this package, "member" means a member of the Set. In a small overlay, a member may
+// be on both sides.
 //
 // Begin with set.go; change.go inserts and removes members. The set sends no messages. It is
 // gossiped in heartbeat/membership/exchange.go, and first filled by the join (join.go there).

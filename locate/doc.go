@@ -1,6 +1,6 @@
 // Package locate finds the servers of an object, and answers other nodes' lookups from the pointers
 // stored at this node. It is the object location of the Tapestry paper (JSAC §III-B;
-// docs/papers.md).
+// docs/measurements/papers.md).
 //
 // Begin with algorithm.go, which is the paper's algorithm. decide.go says when a lookup answers
 // found, absent or unknown. The rest of that section of the paper is elsewhere:

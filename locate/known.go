@@ -14,7 +14,7 @@ import (
 
 // A query lists the replicas that the requester has verified already, and the responder confirms
 // these instead of sending their records and proofs. This is only an encoding: the requester
-// restores the full reply before it decides anything (docs/adr/0085-known-replicas.md).
+// restores the full reply before it decides anything (docs/design/pointers.md#lookups).
 
 // knownReplicas are the replicas that one query lists, in the order of wire.Locate.Known.
 type knownReplicas []*replica

@@ -13,7 +13,7 @@ import (
 
 // All servers of a site store their pointers to an object at one node of that site, the site node.
 // A lookup reports no server elsewhere before that node has replied, and reports a local server
-// without waiting for the roots (docs/adr/0061-sites.md).
+// without waiting for the roots (docs/design/pointers.md#near-nodes).
 
 // siteTimeout is how long a lookup waits for the site node.
 const siteTimeout = 4 * links.SiteRTT

@@ -14,7 +14,7 @@ import (
 // In a large overlay, the dials that measure servers cost more than all queries of a lookup. So a
 // lookup for env.GoalNearest dials only the servers that can be the nearest. Others follow as those
 // fail, are late, or prove farther than their estimates. The nearest is delivered as soon as no
-// probe in flight can beat it (docs/adr/0097-locality-at-scale.md).
+// probe in flight can beat it (docs/design/pointers.md#lookups).
 
 // overdueRTTs is the number of estimated round trips after which a probe is late. A handshake over
 // TCP takes two more than one over QUIC.

@@ -9,7 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
-// This file decides whom a lookup asks, and when (docs/adr/0092-a-lookup-asks-once.md). Its
+// This file decides whom a lookup asks, and when (docs/design/pointers.md#lookups). Its
 // functions have no effects; planner.go collects their input, and ask.go carries out the plan.
 //
 // The paper's lookup is a race of the routes to all roots. That hides slow paths and malicious
@@ -17,7 +17,7 @@ import (
 // likely to suffice:
 //   - A holder is a root or one of its two successors. It stores the object's whole list.
 //   - A near node stores the pointers of the servers near it, in each of three RTT tiers. The site
-//     node is the one in the requester's site (docs/adr/0061-sites.md).
+//     node is the one in the requester's site (docs/design/pointers.md#near-nodes).
 //
 // The race follows if they are empty or late. So no lookup ends as "absent" or "unknown" on the
 // word of one node.

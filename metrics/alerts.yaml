@@ -54,7 +54,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is behind schedule in republishing"
-          description: "Objects may expire before they are renewed. The node publishes more than it or the overlay can handle (docs/scale.md)."
+          description: "Objects may expire before they are renewed. The node publishes more than it or the overlay can handle (docs/operations/sizing.md)."
       - alert: TapestryRefusesPointers
         expr: sum by (instance, limit) (rate(tapestry_pointers_refused_total[10m])) > 1
         for: 10m

@@ -10,7 +10,7 @@
 // Face Hub find it at /hf. GET /sha256/HEX?from=URL serves any other file whose SHA-256 is known,
 // and /https/HOST/PATH or /http/HOST/PATH any URL of the servers in Config.Origins.
 //
-// The mirror follows three rules, which docs/mirror.md explains:
+// The mirror follows three rules, which docs/guides/images.md explains:
 //
 //   - A pull that works without the mirror works with it.
 //   - Only the origin grants access, and credentials go only to it.

@@ -41,7 +41,7 @@ type PreheatReport struct {
 //
 // authorization is the Authorization header for this node's pull, if any. Other nodes never get it,
 // and use Config.CredentialsFile. Unless Config.Private is set, they also limit what they do; see
-// docs/mirror.md. progress, if not nil, is called after each poll.
+// docs/guides/images.md#preheating. progress, if not nil, is called after each poll.
 func (m *Mirror) Preheat(ctx context.Context, q PreheatRequest, authorization string, progress func([]PreheatResult)) (PreheatReport, error) {
 	if err := q.Validate(); err != nil {
 		return PreheatReport{}, fmt.Errorf("%w: %w", tapestry.ErrOption, err)

@@ -109,8 +109,8 @@ func comparePulls(t *testing.T, rng *rand.Rand) {
 	}
 }
 
-// extraRequests returns how many more requests than a direct pull the mirror may send. See the
-// table in docs/mirror.md.
+// extraRequests returns how many more requests than a direct pull the mirror may send. See
+// docs/design/mirror.md#access-to-copies.
 func extraRequests(q quirks) (n int) {
 	if q.NoManifestHead || q.NoDigest {
 		n++ // an inconclusive HEAD request for the manifest

@@ -1,5 +1,5 @@
 // Package neighbormap implements the routing table of the Tapestry paper, the neighbor map (JSAC
-// §III-B; docs/papers.md).
+// §III-B; docs/measurements/papers.md).
 //
 // Begin with map.go; change.go inserts and removes neighbors. The next hop is chosen in
 // surrogate/surrogate.go. The join that fills the map (JSAC §III-C) is in heartbeat/membership:

@@ -1,6 +1,6 @@
 // Package publish announces the objects that this node serves, and withdraws them. It implements
 // object publication from the Tapestry paper (JSAC §III-B), and the calls PublishObject and
-// UnpublishObject (JSAC §III-A). JSAC is reference [1] in docs/papers.md.
+// UnpublishObject (JSAC §III-A). JSAC is reference [1] in docs/measurements/papers.md.
 //
 // Begin with algorithm.go. It has the paper's algorithm for one object: route toward each salted
 // root, store a pointer at each hop, acknowledge, refresh and unpublish. The rest of the paper is

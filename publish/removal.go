@@ -25,7 +25,7 @@ type removals struct {
 
 // A removal is a withdrawal that only takes objects out of their runs. It succeeds when all holders
 // have confirmed that. Otherwise it falls back to tombstones, for which a quorum of roots is enough
-// (docs/adr/0084-removals-without-tombstones.md).
+// (docs/design/pointers.md#removals).
 type removal struct {
 	withdrawal
 	segments   []*pointers.Segment // pinned, until their holders have confirmed

@@ -1,6 +1,7 @@
-// Package routing is the router of the Tapestry paper (JSAC §IV, Fig. 7; docs/papers.md). It
-// forwards envelopes (wire.Routed messages) over open links. A request travels hop by hop toward
-// the root of a key, and its reply travels back along the same path (docs/protocol.md §6).
+// Package routing is the router of the Tapestry paper (JSAC §IV, Fig. 7;
+// docs/measurements/papers.md). It forwards envelopes (wire.Routed messages) over open links. A
+// request travels hop by hop toward the root of a key, and its reply travels back along the same
+// path (docs/protocol/README.md §6).
 //
 // Begin with request.go. A request enters the Router through OnRouted, or through Route if it
 // originates at this node. decide chooses the next hop (hops.go, surrogate/surrogate.go) and calls
@@ -20,7 +21,7 @@
 // The rest of the package adds to the paper's router:
 //   - Each hop acknowledges an envelope to the previous hop. If the acknowledgement times out, the
 //     sender immediately tries a different node and notifies the failure detector (unacked.go,
-//     retry.go, docs/adr/0003-per-hop-acknowledgement.md).
+//     retry.go, docs/design/routing.md#acknowledgements).
 //   - If all possible next hops are suspected, the envelope is parked until the failure detector
 //     has decided about them (parked.go). This node does not reply as root in place of a
 //     suspected node.
@@ -31,7 +32,7 @@
 //   - While this node is joining, members reply in its place (joining.go).
 //   - A congestion window limits the application requests that originate here (pace.go). Those of
 //     other nodes are rejected while this node's uplink is congested (busy.go,
-//     docs/adr/0021-load-shedding-at-the-origin.md). Each neighbor has a quota (quota.go).
+//     docs/design/routing.md#overload). Each neighbor has a quota (quota.go).
 //   - Flow control keeps the envelopes for a link from overflowing its send queue (outbox.go).
 //
 // Invariants:

@@ -11,7 +11,7 @@ import (
 
 // Guard performs the hole check. Before this node replies as root, the Guard verifies that the
 // empty slots (holes) which the route skipped really have no live node
-// (docs/adr/0012-hole-checks.md).
+// (docs/design/routing.md#hole-checks).
 type Guard interface {
 	// Judge checks the empty slots (holes) on the route to key, ignoring the excluded nodes. If found
 	// is HolesRelayed, a live node belongs in one of the slots, and by is a relay that can reach that

@@ -32,7 +32,7 @@ type Lead struct {
 // routeByHint asks u, if it is a Leader, for the next hop of a request. out is the request to
 // forward, and ok is false if no hint applies.
 //
-// A route has up to three phases (docs/adr/0020-messages-follow-pointers.md), and each of them
+// A route has up to three phases (docs/design/messages.md#routes), and each of them
 // terminates:
 //   - The request approaches its key, and the surrogate distance shrinks with each hop.
 //   - A hint may redirect it once to a specific node. It then follows hints, visiting no node

@@ -15,9 +15,9 @@ import (
 )
 
 // joining is the part that handles other nodes' requests before this node is a member
-// (docs/adr/0008-insertion.md). In the first phase, the router forwards the requests to members,
-// called proxies. In the second phase, it queues the requests until this node is a member, so that
-// a key never has two roots at the same time.
+// (docs/design/membership.md#insertion). In the first phase, the router forwards the requests to
+// members, called proxies. In the second phase, it queues the requests until this node is a member,
+// so that a key never has two roots at the same time.
 type joining struct {
 	cfg    *Config
 	tables *surrogate.Tables

@@ -9,12 +9,12 @@ import (
 )
 
 // Circles are the upper bounds of two RTT tiers: the local area, and the same region of the
-// world. Router.Near chooses one node from each tier (docs/adr/0061-sites.md). All nodes must
-// use the same values.
+// world. Router.Near chooses one node from each tier (docs/design/pointers.md#near-nodes). All
+// nodes must use the same values.
 var Circles = [...]time.Duration{15 * time.Millisecond, 60 * time.Millisecond}
 
 // siteTier is the index of a further tier, the neighbors in this node's site
-// (docs/adr/0061-sites.md).
+// (docs/design/pointers.md#near-nodes).
 const siteTier = len(Circles)
 
 // Near returns the near nodes of key: at most one nearby neighbor for each RTT tier (see Circles).

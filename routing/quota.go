@@ -6,7 +6,7 @@ import (
 )
 
 // Per-neighbor quota: to keep one neighbor from filling the router, a neighbor may have only as
-// many waiting envelopes as the router has free entries (docs/adr/0058-limits-by-memory.md). A
+// many waiting envelopes as the router has free entries (docs/design/pointers.md#memory-limits). A
 // request counts against the neighbor that sent it. A reply counts against the neighbor that will
 // receive it.
 

@@ -118,7 +118,7 @@ func requestFrom(origin string, key string, kind wire.BodyKind) *wire.Routed {
 // Node b1 gets no acknowledgement from node 41 and resends the message to node 42, which may
 // deliver it. Node 41 then refuses its own copy. The refusal must be marked as Resent; otherwise
 // the origin would assume that nothing was delivered and send the message to another server
-// (docs/protocol.md §6.7).
+// (docs/protocol/README.md §6.7).
 func TestRefusalOfResentMessageIsMarked(t *testing.T) {
 	p := &testNetwork{nodes: map[idspace.ID]*testNode{}, undelivered: map[idspace.ID][]*wire.Routed{}}
 	hop := p.addNode("b1", "a", "41", "42").activate()

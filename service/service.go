@@ -14,7 +14,7 @@
 // encrypted from node to node and pass through NATs, and each end knows the other's peer ID. Any
 // member of the overlay can listen on any name and dial any name; see [OnlyPeers] and [Admit].
 //
-// docs/services.md has an introduction. Package grpcservice adapts a [Dialer] to gRPC.
+// docs/library/features.md has an introduction. Package grpcservice adapts a [Dialer] to gRPC.
 package service
 
 import (
@@ -60,7 +60,8 @@ func ParseAddr(s string) (Addr, error) {
 
 // Names returns the sorted names of the overlay's services. It queries every node, so it suits
 // tools rather than a request path. If some nodes do not respond in time, or this one may be cut
-// off (docs/absence.md), it returns the names that it has found and [tapestry.ErrIncomplete].
+// off (docs/library/calls.md#absent-or-unknown), it returns the names that it has found and
+// [tapestry.ErrIncomplete].
 func Names(ctx context.Context, node *tapestry.Node) ([]string, error) {
 	all, err := node.Gather(ctx, tapestry.Everybody, endpoint.App, nil)
 	if err == nil && all.Failed > 0 {

@@ -1,6 +1,6 @@
 // Package surrogate implements the surrogate routing of the Tapestry paper (JSAC §III-B, NEXTHOP in
-// Fig. 3; docs/papers.md): the rule that assigns each key a root node, and the choice of the next
-// hop towards it. No other package implements this rule.
+// Fig. 3; docs/measurements/papers.md): the rule that assigns each key a root node, and the choice
+// of the next hop towards it. No other package implements this rule.
 //
 // Begin with [Tables.Next] in surrogate.go, which is NEXTHOP. It reads the table of
 // neighbormap/map.go, and routing/request.go forwards messages by its result. The join, in which
@@ -14,7 +14,7 @@
 //
 // The rule is expressed as a distance. The surrogate distance δ(v,k) from key k to node v is the
 // string of digits (v[l] − k[l]) mod radix, compared lexicographically. The root of k is the live
-// node with the smallest δ(v,k) (docs/adr/0001-root-rule.md).
+// node with the smallest δ(v,k) (docs/design/routing.md#the-root-of-a-key).
 //
 //   - [Tables] holds one node's routing state. [Tables.Next] returns the next [Hop] towards a key,
 //     avoiding the nodes in a [Skip].

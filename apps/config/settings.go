@@ -12,7 +12,7 @@ import (
 var table = setting.Of[Config]()
 
 // Config holds all settings of the command. The help of each is in its tag, and in
-// docs/settings.md.
+// docs/reference/settings.md.
 type Config struct {
 	// File is the path of the config file, which need not exist.
 	File string `key:"-"`

@@ -3,7 +3,7 @@
 //
 // Every operation starts from the configuration as it would be without the mirror, computes the
 // result in memory, and then writes the difference. Installing is therefore idempotent, and it can
-// be repeated or undone after an interruption. See docs/mirror-install.md.
+// be repeated or undone after an interruption. See docs/guides/images.md#container-runtimes.
 package containers
 
 import (

@@ -17,7 +17,7 @@ import (
 )
 
 // A restriction is a setting whose omission widens access. Once a daemon has run with one, a start
-// or reload that lacks it fails until the operator drops it (ADR 98).
+// or reload that lacks it fails until the operator drops it (docs/design/security.md#restrictions).
 type restriction struct {
 	state.Restriction
 	values []string // empty if the setting is omitted

@@ -33,7 +33,7 @@ func (d *Daemon) storeStatuses() (all []control.Store) {
 	return all
 }
 
-// storeMetrics are described in docs/monitoring.md.
+// storeMetrics are described in docs/operations/monitoring.md.
 type storeMetrics struct{ service *stores.Service }
 
 var (

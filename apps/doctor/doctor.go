@@ -95,7 +95,7 @@ func access(a control.Access) (all []Finding) {
 	case a.SecretOptional:
 		all = append(all, Finding{Check: check, State: Warning, Text: text})
 	case text != "":
-		all = append(all, Finding{check, Warning, text, []string{"tapestry daemon --private     # to convert a running overlay, see docs/networking.md"}})
+		all = append(all, Finding{check, Warning, text, []string{"tapestry daemon --private     # to convert a running overlay, see docs/operations/access.md"}})
 	}
 	return all
 }

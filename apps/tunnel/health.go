@@ -30,7 +30,7 @@ const (
 	up
 )
 
-// monitor checks the backend until it starts to drain (ADR 64).
+// monitor checks the backend until it starts to drain (docs/design/connections.md#backends).
 func (b *backend) monitor() {
 	checked := sync.OnceFunc(func() { close(b.checked) })
 	passed := false // the previous check

@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 )
 
-// metrics are described in docs/monitoring.md.
+// metrics are described in docs/operations/monitoring.md.
 type metrics struct {
 	connections, bytes                  *prometheus.CounterVec
 	open, published, backends, replicas *prometheus.GaugeVec

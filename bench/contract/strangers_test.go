@@ -98,7 +98,7 @@ func (h *history) checkAlone() {
 }
 
 // checkMiss has a program read a key that none has stored, unless it has yet to reach an overlay.
-// After an event, tapestry may rightly be in doubt; see docs/absence.md.
+// After an event, tapestry may rightly be in doubt; see docs/library/calls.md#absent-or-unknown.
 func (h *history) checkMiss(in *instance) {
 	if !in.provides.Load() {
 		return

@@ -1,5 +1,5 @@
 // Command provide compares tapestry with the sweeping provider of go-libp2p-kad-dht when one host
-// announces many keys. The results are in docs/scale.md.
+// announces many keys.
 //
 //	go run -C bench ./provide -hosts 5 -keys 100000
 //

@@ -1,7 +1,7 @@
 //go:build linux
 
 // Command scale measures what a large set of objects costs, with real daemons and QUIC on loopback.
-// The results are in docs/scale.md.
+// The results are in docs/measurements/performance.md.
 //
 //	go build -C bench -o /tmp/scale ./scale
 //	/tmp/scale -members 32 -objects 200000 [-baseline OLD] TAPESTRY

@@ -76,7 +76,7 @@ func (c *cli) hint(err error) string {
 		return "the result omits those nodes; try again, or check them with: tapestry doctor"
 	case errors.As(err, new(inaccessibleError)):
 		return "the file exists, but the daemon cannot read it: tapestry.service hides home directories and /tmp, and a container has its own " +
-			"file system; give the daemon access to the file and its directory, or run a daemon as the file's owner (docs/operations.md)"
+			"file system; give the daemon access to the file and its directory, or run a daemon as the file's owner (docs/operations/install.md#files-in-home-directories)"
 	case config.IsUsage(err):
 		return "see " + c.commandPath + " --help"
 	case errors.Is(err, tapestry.ErrNotAdmitted):

@@ -32,7 +32,7 @@ func (c *cli) mirror() *cobra.Command {
 		Use:   "mirror",
 		Short: "Manage the local mirror of images, models and packages",
 		Long: `Manage this host's mirror (see "tapestry daemon --mirror"), and configure container runtimes to use it.
-The mirror is also a package cache for apt, pip, npm and others; see docs/packages.md.`,
+The mirror is also a package cache for apt, pip, npm and others; see docs/guides/packages.md.`,
 		Example: `  sudo tapestry mirror install containerd
   sudo tapestry mirror uninstall containerd`,
 		Args: cobra.NoArgs,

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """A cache of blobs that fetches what it lacks from the nearest other cache.
 
-Run one beside each daemon (see docs/http.md):
+Run one beside each daemon (see docs/guides/stores.md#the-http-api):
 
     tapestry daemon --http 127.0.0.1:8190 --http-token-file token
     python3 store.py --dir blobs --listen THIS_HOST:8000 --token-file token

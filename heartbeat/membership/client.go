@@ -14,7 +14,7 @@ import (
 
 // A client is a node that cannot be dialed or is only briefly online (docs/protocol/membership.md
 // §5.13). It appears in no other node's tables. Its own neighbor map holds just a few members, its
-// routers, which relay all traffic to and from the client (docs/adr/0046-nat-traversal.md). A
+// routers, which relay all traffic to and from the client (docs/design/connections.md#clients). A
 // member must respond to a probe before it becomes a router, and may refuse the role.
 
 const (

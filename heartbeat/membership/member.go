@@ -21,7 +21,7 @@ const (
 	leaveTimeout      = 4 * time.Second  // limits a graceful leave
 )
 
-// The constants of docs/protocol.md §10.
+// The constants of docs/protocol/README.md §10.
 const (
 	// MaxStretch is the maximum factor by which LeafPeriod and RowPeriod grow while the tables are
 	// stable or exchanges go unanswered.

@@ -11,8 +11,8 @@ import (
 )
 
 // Network coordinates decide only the order in which candidates for the tables are probed
-// (docs/adr/0010-network-coordinates.md). Coordinates are unverified, so only the measured RTT
-// decides whether a node enters the neighbor map. Occasional random probes (see explore) ensure
+// (docs/design/membership.md#network-coordinates). Coordinates are unverified, so only the measured
+// RTT decides whether a node enters the neighbor map. Occasional random probes (see explore) ensure
 // that a false coordinate cannot hide a close node forever.
 
 // coord returns the best known network coordinate of p. If p has a link to this node, the

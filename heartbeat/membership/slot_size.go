@@ -11,7 +11,7 @@ import (
 // dies. Its cost is one link that must be opened, monitored and eventually timed out, and this cost
 // recurs each time the backup dies. That is negligible in a stable overlay. With two-minute
 // lifetimes, however, backups cause half of all traffic, and routing can avoid a suspect without
-// them (docs/adr/0014-slot-size-under-churn.md).
+// them (docs/design/membership.md#high-churn).
 
 // longLifetime is the mean neighbor lifetime at or above which slots keep all their backups.
 const longLifetime = 25 * time.Minute

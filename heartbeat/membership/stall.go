@@ -21,7 +21,7 @@ const (
 // OnStalled is called when this node's process resumes after a long pause. During the pause, other
 // nodes may have taken over this node's keys or joined next to it. So this node stops answering as
 // root until its closest ring neighbors have responded or been found dead
-// (docs/adr/0013-stalled-nodes.md).
+// (docs/design/failures.md#stalled-nodes).
 func (m *Member) OnStalled(e env.Env, _ *env.Stalled) {
 	if m.tables.Phase != surrogate.Active {
 		return // joins and leaves have their own timeouts

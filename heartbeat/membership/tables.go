@@ -353,8 +353,8 @@ func (t *neighborTables) wantInMap(id idspace.ID) wire.Use {
 
 // wouldBeWrongRoot reports whether, without id in its map, this node would wrongly act as root for
 // keys that belong to id. That is the case if all slots from id's digit up to this node's digit are
-// empty (docs/protocol.md §2.4). Otherwise the missing entry costs only one extra hop, through the
-// next nonempty slot.
+// empty (docs/protocol/README.md §2.4). Otherwise the missing entry costs only one extra hop,
+// through the next nonempty slot.
 func (t *neighborTables) wouldBeWrongRoot(id idspace.ID) bool {
 	return !t.tables.Map.Has(id) && t.losesKeysTo(id)
 }

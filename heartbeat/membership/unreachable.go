@@ -12,7 +12,7 @@ import (
 )
 
 // unreachableNode is a live node that other nodes can reach but this node cannot
-// (docs/adr/0015-links-are-not-transitive.md). Such a node is not in the tables, but does not count
+// (docs/design/failures.md#indirect-probes). Such a node is not in the tables, but does not count
 // as dead either. If it may be the root of a request's key, the request is relayed through a
 // neighbor that can reach it.
 type unreachableNode struct {

@@ -80,7 +80,7 @@ func Cause(err error) error {
 }
 
 // HasTypedError reports whether err's tree has one of the error types below. The root package
-// converts them to its own, which released programs name.
+// converts them to its own, which are part of its API.
 func HasTypedError(err error) bool {
 	switch e := err.(type) {
 	case *OpError, HandlerError, *BusyError, *SilentError, *LimitError:

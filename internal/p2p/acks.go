@@ -10,7 +10,7 @@ import (
 
 // Acknowledgements are delayed briefly, so that they can share a write with other frames to the
 // same peer, usually the reply to the acknowledged request. All delayed acknowledgements of a link
-// are sent as one frame (docs/protocol.md §6.3).
+// are sent as one frame (docs/protocol/README.md §6.3).
 
 // maxAckDelay is the maximum delay of an acknowledgement. The peer's timeout is at least 100 ms.
 const maxAckDelay = time.Millisecond

@@ -12,8 +12,8 @@ import (
 // link's writer drains it.
 //
 // Once the queue is half full, in frames or in bytes, table maintenance messages are dropped. When
-// it is full, all new messages are dropped (docs/protocol.md §3.3). Urgent frames (see isUrgent)
-// overtake bulk frames, because sending ten thousand pointers takes several round trips.
+// it is full, all new messages are dropped (docs/protocol/README.md §3.3). Urgent frames (see
+// isUrgent) overtake bulk frames, because sending ten thousand pointers takes several round trips.
 type sendQueue struct {
 	maxFrames, maxBytes int
 	wake                job.Signal // notified when there may be frames to write

@@ -16,7 +16,7 @@ import (
 )
 
 // version is the protocol version that this code implements. It is the major number in the protocol
-// ID, and the value of Hello.version (docs/protocol.md §9).
+// ID, and the value of Hello.version (docs/protocol/README.md §9).
 const version = 1
 
 // Protocol returns the protocol ID of link streams in a network.

@@ -10,8 +10,8 @@ import (
 )
 
 // TestRelayNeighborsReduceStretch sends messages to objects with and without relay neighbors
-// (docs/adr/0026). Relay neighbors must clearly lower the p90 stretch without costing more
-// messages.
+// (docs/design/messages.md#relay-neighbors). Relay neighbors must clearly lower the p90 stretch
+// without costing more messages.
 func TestRelayNeighborsReduceStretch(t *testing.T) {
 	t.Parallel()
 	sizetest.EachTopology(t, compareRelayNeighbors)

@@ -107,7 +107,8 @@ func (r *run) cellOf(t *testing.T, kind operationKind) string {
 		times[count/2].Milliseconds(), times[count*9/10].Milliseconds(), frames/count, bytes/count/1000, dials/count)
 }
 
-// TestCostsAtScale makes the table of docs/performance.md, and fails if the page has another.
+// TestCostsAtScale makes the table of docs/measurements/performance.md, and fails if the page has
+// another.
 func TestCostsAtScale(t *testing.T) {
 	t.Parallel()
 	rows := []string{"| operation |", "| --- |"}
@@ -127,11 +128,11 @@ func TestCostsAtScale(t *testing.T) {
 	}
 	table := strings.Join(rows, "\n")
 	t.Log("\n" + table)
-	page, err := os.ReadFile("../../docs/performance.md")
+	page, err := os.ReadFile("../../docs/measurements/performance.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !strings.Contains(string(page), table) {
-		t.Error("docs/performance.md has other figures: replace its table with this one")
+		t.Error("docs/measurements/performance.md has other figures: replace its table with this one")
 	}
 }

@@ -77,9 +77,9 @@ func demandNoViolation(t *testing.T, r report.Report) {
 
 var whole = flag.Bool("whole", false, "have BenchmarkRun play scenarios that take minutes and gigabytes, too")
 
-// BenchmarkRun measures the speeds that docs/simulation.md states: 1 000 settled nodes under the
-// default load, with and without the codec; ten times as many; nodes that stay for two minutes; and
-// ten thousand lookups in a very large overlay.
+// BenchmarkRun measures the speeds that docs/measurements/simulator.md states: 1 000 settled nodes
+// under the default load, with and without the codec; ten times as many; nodes that stay for two
+// minutes; and ten thousand lookups in a very large overlay.
 func BenchmarkRun(b *testing.B) {
 	for _, s := range []struct {
 		name   string

@@ -12,7 +12,7 @@ import (
 )
 
 // A message's ID is the hash of a secret, which its sender reveals to cancel the handlers
-// (docs/adr/0062-long-calls.md). A cancellation is routed like its message.
+// (docs/design/messages.md#long-calls). A cancellation is routed like its message.
 
 const (
 	// cancelApp is the reserved application of cancellations.

@@ -15,7 +15,7 @@ import (
 )
 
 // Lead implements routing.Leader. It suggests a better next hop for the message r than routing by
-// key would choose (docs/adr/0020-messages-follow-pointers.md):
+// key would choose (docs/design/messages.md#routes):
 //   - A message to an object takes the shortest known route to its server.
 //   - A raced message, which any server may handle, is redirected to the nearest server.
 //   - A built-in application's message to a node uses a direct link if there is one. Messages of

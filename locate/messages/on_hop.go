@@ -82,7 +82,7 @@ func (c *Carrier) checkDelivery(e env.Env, u *env.Upcall, in inbound) wire.Refus
 
 // hasRoomFor reports whether an application may be given one more message from a neighbor. To leave
 // room for other neighbors and applications, each such pair may use only as many inbound entries as
-// remain free (docs/adr/0058-limits-by-memory.md).
+// remain free (docs/design/pointers.md#memory-limits).
 func (c *Carrier) hasRoomFor(from peerApp) bool {
 	free := c.cfg.Inbound - len(c.inbound)
 	return free > 0 && (from.peer == c.cfg.Self || c.perPeer[from] < free)

@@ -13,8 +13,8 @@ import (
 )
 
 // A sender with a long deadline polls the node that handles its message
-// (docs/adr/0062-long-calls.md). The polls tell the sender when that node has died or restarted,
-// and tell that node that the sender still waits.
+// (docs/design/messages.md#long-calls). The polls tell the sender when that node has died or
+// restarted, and tell that node that the sender still waits.
 
 const (
 	// pollApp is the reserved application of polls.

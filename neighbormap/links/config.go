@@ -7,7 +7,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/defaults"
 )
 
-// The constants of docs/protocol.md §10.
+// The constants of docs/protocol/README.md §10.
 const (
 	// FirstTimeout is the timeout for a neighbor whose RTT is neither measured nor estimated.
 	FirstTimeout = 500 * time.Millisecond

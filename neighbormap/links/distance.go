@@ -27,7 +27,7 @@ const (
 )
 
 // A distance estimates how far a node is. Noise only ever adds to an RTT, so the estimate falls at
-// once, and rises only with a delay that lasts (docs/adr/0100-one-distance.md).
+// once, and rises only with a delay that lasts (docs/design/membership.md#distances).
 type distance struct {
 	slots   [distanceSlots]slot // latest first
 	sampled mono.Time           // the time of the latest sample

@@ -2,10 +2,10 @@
 // time (RTT), and whether the neighbor is suspected. A Table holds a node's links and limits their
 // number.
 //
-// Link uses are ordered: spare < sole < starved < leaf (docs/adr/0006-link-limit.md). A link's
-// Worth is the higher of its two sides' uses. When the table is full, a new link evicts one of
-// strictly lower worth. A link that the neighbor uses is a backpointer (JSAC §III-B). Backpointers
-// are soft state: they expire unless beacons renew them.
+// Link uses are ordered: spare < sole < starved < leaf (docs/design/membership.md#the-link-limit).
+// A link's Worth is the higher of its two sides' uses. When the table is full, a new link evicts
+// one of strictly lower worth. A link that the neighbor uses is a backpointer (JSAC §III-B).
+// Backpointers are soft state: they expire unless beacons renew them.
 //
 // Each node's distance (distance.go) is the one answer to how far it is. Only timeouts use other
 // estimates of the RTT.

@@ -170,7 +170,7 @@ func (t *Table) SetLongLifetime(d time.Duration) {
 
 // shortLifetime is the mean neighbor lifetime below which churn counts as high. Backups in the
 // neighbor map are then not worth their cost, because a backup dies about as soon as the neighbor
-// that it would replace (docs/adr/0014-slot-size-under-churn.md).
+// that it would replace (docs/design/membership.md#high-churn).
 const shortLifetime = 5 * time.Minute
 
 // ShortLived reports whether churn is high: the estimated Lifetime is below shortLifetime.

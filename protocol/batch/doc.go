@@ -1,5 +1,5 @@
 // Package batch lets a server sign many objects with one signature, and lets any holder prove that
-// a subset of the objects is covered by that signature (docs/protocol.md §4.7).
+// a subset of the objects is covered by that signature (docs/protocol/README.md §4.7).
 //
 // The server signs one record for the whole batch, the header. Each object has one key per salt.
 // For each salt, the keys of all objects form a binary Merkle trie whose root hash is in the

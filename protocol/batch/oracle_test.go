@@ -11,8 +11,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
-// This file is a naive reference implementation that follows docs/protocol.md §4.7 literally. It
-// builds pointer-based tries and decodes lists recursively.
+// This file is a naive reference implementation that follows docs/protocol/README.md §4.7
+// literally. It builds pointer-based tries and decodes lists recursively.
 
 // refTrie is a node of a reference trie. It is a leaf if left is nil.
 type refTrie struct {

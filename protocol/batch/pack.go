@@ -9,7 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
-// The packed (wire) format of a list is as follows (docs/protocol.md §4.7):
+// The packed (wire) format of a list is as follows (docs/protocol/README.md §4.7):
 //
 //	count   number of items, at least 2, as a uvarint
 //	kinds   one bit per item, most significant first: 1 for a hash; zero-padded to a whole byte

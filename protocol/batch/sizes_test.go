@@ -64,8 +64,8 @@ func hole(node int) (row [16]int) {
 
 func (p *plane) distance(a, b int) float64 { return cmplx.Abs(p.at[a] - p.at[b]) }
 
-// next returns the next hop from node toward key (docs/protocol.md §2.4), or node itself if it is
-// the root.
+// next returns the next hop from node toward key (docs/protocol/README.md §2.4), or node itself if
+// it is the root.
 func (p *plane) next(node int, key idspace.ID) int {
 	for l, row := range p.slots(node) {
 		for d := idspace.Hex.Digit(key, l); d != idspace.Hex.Digit(p.ids[node], l); d = (d + 1) % 16 {

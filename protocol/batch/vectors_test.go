@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// TestVectors runs testdata/vectors, the test vectors for other implementations (docs/protocol.md
-// §4.7). Objects are given by name; the GUID is the hash of the name.
+// TestVectors runs testdata/vectors, the test vectors for other implementations
+// (docs/protocol/README.md §4.7). Objects are given by name; the GUID is the hash of the name.
 //
 //	build roots=2          input: one object per line; prints the tries and the header payload
 //	cut keep=a/0,b/1       prints the batch pruned to these objects and salts

@@ -1,4 +1,5 @@
-// Package catalog stores millions of object keys in about 40 bytes each (docs/adr/0059-runs.md).
+// Package catalog stores millions of object keys in about 40 bytes each
+// (docs/design/pointers.md#runs).
 //
 // A [Segment] is an immutable [List] of up to ten thousand objects of one application, with the
 // Merkle trie that proves them, and a bitmap of those that have been removed. Nothing is stored per

@@ -141,7 +141,7 @@ type Refused struct {
 // LimitKind identifies the storage limit that was reached.
 type LimitKind uint8
 
-// Storage limits (docs/protocol.md §6.7).
+// Storage limits (docs/protocol/README.md §6.7).
 const (
 	LimitUnsaid LimitKind = iota // the node did not specify the limit
 	LimitServer                  // number of pointers to one server

@@ -78,7 +78,7 @@ func (s Space) CommonPrefix(a, b ID) int {
 
 // Closer reports whether a is closer to key than b in surrogate distance: whether
 // δ(a,key) < δ(b,key), where digit l of δ(v,key) is (v[l] − key[l]) mod radix
-// (docs/adr/0001-root-rule.md).
+// (docs/design/routing.md#the-root-of-a-key).
 func (s Space) Closer(a, b, key ID) bool {
 	l := s.CommonPrefix(a, b)
 	if l == s.digits {
@@ -102,7 +102,7 @@ var highBits = [9]uint64{1: ^uint64(0), 2: 0xaaaaaaaaaaaaaaaa, 4: 0x888888888888
 
 // Salted returns the i-th salted key of object g, which has the given number of roots. The key is
 // H(g ‖ i) with its first digit replaced by g[0] + ⌊i·radix/roots⌋, so that the paths to the roots
-// diverge at the first hop (docs/protocol.md §2.7).
+// diverge at the first hop (docs/protocol/README.md §2.7).
 func (s Space) Salted(g ID, i, roots int) ID {
 	var b [Size + 1]byte
 	b[copy(b[:], g[:])] = byte(i)

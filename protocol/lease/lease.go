@@ -1,6 +1,6 @@
 // Package lease lets a server prove that it is still alive without signing anything. The server
 // reveals one element of a hash chain, a lease token, per period, or every sixth period in a
-// low-churn overlay (docs/adr/0031-slow-token-rate.md).
+// low-churn overlay (docs/design/pointers.md#lease-tokens).
 //
 // The server's signed node record contains the end of the chain, the anchor. Hashing token i
 // exactly i times yields the anchor. A node that has token i can therefore verify later tokens, but

@@ -82,7 +82,7 @@ func (r *BatchRecord) Root(salt int) [rootSize]byte {
 }
 
 // Name returns a hash that identifies the batch across renewals of its header. It returns zero for
-// single-object batches and withdrawals, which are never renewed (docs/protocol.md §4.7).
+// single-object batches and withdrawals, which are never renewed (docs/protocol/README.md §4.7).
 func (r *BatchRecord) Name() Sum {
 	if r.Objects() == 1 || r.Withdrawn {
 		return Sum{}

@@ -1,5 +1,5 @@
 // Package wire defines the messages that nodes exchange, their framing and their limits.
-// The specification is docs/protocol.md, and the schema is wire.proto.
+// The specification is docs/protocol/README.md, and the schema is wire.proto.
 //
 // A frame on a link has this format:
 //

@@ -1,7 +1,7 @@
 package wire
 
 // Feature is a set of protocol features, as bits of Hello.features and NodeRecord.features. They
-// are listed in docs/protocol.md §9.
+// are listed in docs/protocol/README.md §9.
 //
 // To add a feature, define a constant here, include it in Features but not in Required, and add it
 // to the table in the specification. Send its data only to nodes whose record advertises it. Never

@@ -10,7 +10,7 @@ import (
 )
 
 // A forwarding node must preserve fields that a later version has added to a body
-// (docs/protocol.md §9).
+// (docs/protocol/README.md §9).
 func TestForwardingPreservesUnknownBodyFields(t *testing.T) {
 	server, pointer := serverRecords("a public key of a usual size ........")
 	body := wire.Pack(&wire.Publish{Pointer: pointer, Server: server, Roots: 4, Pulse: pulse})

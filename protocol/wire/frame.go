@@ -13,8 +13,8 @@ import (
 )
 
 // ErrUnknown is returned by Decode for a well-formed frame with a kind or an enum value that this
-// version does not know (docs/protocol.md §9). The caller should skip the frame and keep the link
-// open.
+// version does not know (docs/protocol/README.md §9). The caller should skip the frame and keep the
+// link open.
 var ErrUnknown = errors.New("unknown to this version")
 
 // ErrTooLarge is returned for a frame whose length exceeds MaxFrame.

@@ -2,7 +2,7 @@ package wire
 
 import "time"
 
-// Limits on messages from peers (docs/protocol.md §3.2). A message that exceeds any limit is
+// Limits on messages from peers (docs/protocol/README.md §3.2). A message that exceeds any limit is
 // rejected entirely.
 const (
 	MaxFrame    = 256 << 10  // bytes in a frame, excluding the length prefix

@@ -144,7 +144,7 @@ func (k Kind) String() string {
 }
 
 // Maintenance reports whether messages of this kind serve only table maintenance. A full queue
-// sheds such messages first (docs/protocol.md §3.3).
+// sheds such messages first (docs/protocol/README.md §3.3).
 func (k Kind) Maintenance() bool { return k == KindLeafSet || k == KindRow || k == KindRecordRequest }
 
 // Copy returns a shallow copy of m.

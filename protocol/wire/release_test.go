@@ -17,7 +17,7 @@ import (
 // These golden files record the wire format of release 0.10.0 (commit 5894b4f2): its schema, and
 // messages of each kind as encoded and decoded by that release. They omit catalogs, which it never
 // originates. Never regenerate them from later code. A change that fails these tests breaks
-// compatibility with nodes of that release (docs/protocol.md §9).
+// compatibility with nodes of that release (docs/protocol/README.md §9).
 const (
 	releaseSchema   = "testdata/release-schema.txt"
 	releaseMessages = "testdata/release-messages.txt"

@@ -9,7 +9,7 @@ import (
 
 // A server renews a batch by re-signing its header before the header expires. The objects are not
 // resent: only the new header is forwarded to the holders of the batch's pointers. A holder that
-// misses the new header finds out through a digest mismatch (docs/protocol.md §4.7).
+// misses the new header finds out through a digest mismatch (docs/protocol/README.md §4.7).
 
 // acceptHeader compares the received batch header in d with the stored header of the same batch. A
 // newer header is stored and forwarded. If the received header is older, the stored one is added to

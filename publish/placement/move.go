@@ -233,7 +233,7 @@ func (mv *mover) placeAgain(e env.Env, p *pointers.Pointer) {
 //
 // An old tombstone is kept to block replays of the withdrawn record, but is not sent to nodes that
 // join later. Such a node forwards a replayed record to its successors, which still hold the
-// tombstone (docs/adr/0033-tombstone-handover.md).
+// tombstone (docs/design/pointers.md#tombstones).
 func isOldTombstone(e env.Env, p *pointers.Pointer) bool {
 	return p.State == pointers.Withdrawn && p.Header().Age(e.Now()) > lease.PointerTTL(p.Server.SlowRate())+lease.TTL
 }

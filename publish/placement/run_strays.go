@@ -12,7 +12,7 @@ import (
 
 // A removal travels in offers, so it misses a stray copy: one that no current offer leads to. Only
 // a tombstone overrides such a copy. Each holder therefore reports whether there may be any, from
-// itself on (docs/adr/0084-removals-without-tombstones.md).
+// itself on (docs/design/pointers.md#removals).
 
 // noteStrays records the neighbors that may keep objects of a run after their offers have ended.
 // It must precede each change of the offers.

@@ -11,7 +11,7 @@ import (
 
 // Header is the newest known signed header of a batch, shared by all pointers of the batch. The
 // server periodically re-signs the header, and a renewal sends only the header, not the objects
-// (docs/protocol.md §4.7). Headers of single objects and of withdrawals are never renewed.
+// (docs/protocol/README.md §4.7). Headers of single objects and of withdrawals are never renewed.
 type Header struct {
 	timed // entry in BatchTable.expiries; holds the record's expiry time
 

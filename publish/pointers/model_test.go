@@ -252,7 +252,7 @@ func hashed(parts ...[]byte) wire.Sum {
 }
 
 // nameOf computes the name of the test batch for an application and sequence, as specified in
-// docs/protocol.md §4.7.
+// docs/protocol/README.md §4.7.
 func nameOf(app string, sequence uint64) []byte {
 	rec, _ := put{guid: "x", app: app, server: "s1", under: 1}.record()
 	parts := append([]byte{byte(len(app))}, app...)

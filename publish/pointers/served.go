@@ -80,7 +80,7 @@ type Served struct {
 }
 
 // tree is a *btree.BTreeG[treeItem]. It hides that type's 77 methods, which every package that
-// uses a Served would compile again (ADR 95).
+// uses a Served would compile again (CONTRIBUTING.md#build-time).
 type tree interface {
 	Get(treeItem) (treeItem, bool)
 	Set(treeItem) (treeItem, bool)

@@ -9,7 +9,7 @@ const (
 	maxChecks  = 512 // cached checks
 )
 
-// The constants of docs/protocol.md §10.
+// The constants of docs/protocol/README.md §10.
 const (
 	// WitnessTimeout is the timeout for a witness's reply, including any forwarding of the query.
 	// A distant witness gets twice its RTT.

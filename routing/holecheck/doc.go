@@ -1,5 +1,5 @@
 // Package holecheck prevents a node with an incomplete neighbor map from wrongly acting as root
-// (docs/adr/0012-hole-checks.md). A node concludes that it is the root of a key when
+// (docs/design/routing.md#hole-checks). A node concludes that it is the root of a key when
 // routing skips only empty slots, called holes. Before the node answers as root, the Checker
 // verifies each hole by querying a witness: another node close to that part of the ID space. Holes
 // within the covered span of the leaf set need no check.

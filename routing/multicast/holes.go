@@ -39,8 +39,8 @@ func distance(a, b idspace.ID) uint64 {
 }
 
 // failCutOff counts each cut-off node that s has left out as failed. Such a node is alive, but this
-// node cannot reach it (ADR 15), so it gets the message only through a relay or another node of its
-// slot.
+// node cannot reach it (docs/design/failures.md#indirect-probes), so it gets the message only
+// through a relay or another node of its slot.
 func (c *Caster) failCutOff(e env.Env, s *multicastState) {
 	if s.msg.Insertion != nil {
 		return

@@ -12,9 +12,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
-// A child that is cut off from its parent (ADR 15) gets the multicast through a common neighbor,
-// the relay. The relay keeps no state and is not part of that edge's subtree: it forwards each
-// message once, over an existing link.
+// A child that is cut off from its parent (docs/design/failures.md#indirect-probes) gets the
+// multicast through a common neighbor, the relay. The relay keeps no state and is not part of that
+// edge's subtree: it forwards each message once, over an existing link.
 
 // maxRelayed is the number of cut-off nodes that one branch tries.
 const maxRelayed = 3

@@ -1,5 +1,5 @@
 // Package absence decides whether a node may report something as absent
-// (docs/adr/0090-one-rule-for-absence.md). Lookups, values, watches and the libp2p plugin all ask
+// (docs/design/failures.md#absence). Lookups, values, watches and the libp2p plugin all ask
 // it, both as a root and as the requester.
 //
 //   - decide.go: the decision, which has no effects. Start here.

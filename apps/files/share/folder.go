@@ -18,7 +18,8 @@ import (
 
 const (
 	// maxAnnounced is the number of files up to which a folder's files are also published as objects
-	// of their own (docs/adr/0049). The files of a larger folder are found through its manifest.
+	// of their own (docs/design/transfers.md#shared-folders). The files of a larger folder are
+	// found through its manifest.
 	maxAnnounced = 10_000
 	// fileBatch is the number of files that are recorded at a time, which bounds memory.
 	fileBatch = 4000

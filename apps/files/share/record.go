@@ -25,7 +25,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/base/localpath"
 )
 
-// A shareRecord is the stored form of a shared folder (docs/adr/0069).
+// A shareRecord is the stored form of a shared folder (docs/design/transfers.md#shared-folders).
 type shareRecord struct {
 	Dir      string    `json:"dir"`
 	Resolved string    `json:"resolved,omitempty"` // Dir without symbolic links

@@ -2,8 +2,6 @@
 // fails, beside gRPC and a NATS queue group. It takes under three minutes:
 //
 //	go run -tags xds ./faults
-//
-// docs/performance.md has the results.
 package main
 
 import (

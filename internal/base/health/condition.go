@@ -1,7 +1,7 @@
 // Package health keeps the list of a process's current problems.
 //
 // Each part registers a function that derives its conditions from its present state, so a condition
-// cannot outlive its cause. See docs/adr/0073-conditions.md.
+// cannot outlive its cause. See docs/design/failures.md#conditions.
 package health
 
 import (

@@ -1,5 +1,5 @@
 // Package shastate saves and restores the chaining value of SHA-256, so that a part of a file can
-// be hashed without the bytes before it (docs/adr/0037).
+// be hashed without the bytes before it (docs/design/transfers.md#verification).
 package shastate
 
 import (

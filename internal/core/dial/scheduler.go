@@ -1,4 +1,4 @@
-// Package dial decides when a node may start a handshake (docs/adr/0078-one-dial-scheduler.md).
+// Package dial decides when a node may start a handshake (docs/design/connections.md#dials).
 //
 // A handshake costs as much as a hundred beacons, and one with a dead host costs the most. Nodes
 // that answer failures with dials congest their links, which looks like more failures. So a node

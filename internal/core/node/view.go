@@ -16,7 +16,7 @@ import (
 // document it.
 //
 // No signature may lead to a state machine or to the pointer store. Every package that uses the
-// View would compile their generic types again (ADR 95).
+// View would compile their generic types again (CONTRIBUTING.md#build-time).
 type View interface {
 	Active() bool
 	Pending() int

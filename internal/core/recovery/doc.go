@@ -1,5 +1,5 @@
 // Package recovery decides how a node gets into its overlay, and how it gets back
-// (docs/protocol/membership.md §5.10 and §5.13, docs/adr/0086-one-recovery-machine.md). A Machine
+// (docs/protocol/membership.md §5.10 and §5.13, docs/design/membership.md#recovery). A Machine
 // turns events and time into actions: look up the seeds, join, found an overlay, search for a lost
 // contact, merge, or change the node's role. It does no I/O. Package rejoin performs its actions on
 // a libp2p host, and the simulator performs them too.

@@ -23,7 +23,7 @@ const (
 // An outage lasts for as long as a client has no regular member as a router. Clients that reach no
 // member, but reach each other, become interim members of an overlay of their own. When a member
 // responds again, the two overlays merge, and the interim members return to being clients
-// (docs/adr/0077-interim-members.md).
+// (docs/design/membership.md#interim-members).
 type outage struct {
 	*state
 	search *searcher

@@ -16,7 +16,7 @@ import (
 )
 
 // With Config.ProvideTTL, every publish under ProvidersApp journals either a deadline or that the
-// object is permanent (docs/adr/0083-content-stores.md).
+// object is permanent (docs/design/pointers.md#expiry).
 
 // maxSweepInterval bounds the time between two searches for expired objects.
 const maxSweepInterval = time.Minute

@@ -4,8 +4,8 @@ package stack
 // module's packages reach the Stack without an exported method.
 //
 // The Slot hides the Stack's type. Otherwise every package that names a node would compile all
-// generic types of the features and the core again (ADR 95). For the same reason, no method of a
-// Slot or of a tapestry.Node may have a Stack in its signature.
+// generic types of the features and the core again (CONTRIBUTING.md#build-time). For the same
+// reason, no method of a Slot or of a tapestry.Node may have a Stack in its signature.
 type Slot struct {
 	stack       any // a *Stack
 	publicError func(error) error

@@ -1,5 +1,5 @@
 // Package choice chooses the server for each message and stream to an object
-// (docs/adr/0091-one-policy-chooses-replicas.md). The policy is that of package replicas. This
+// (docs/design/messages.md#choosing-a-replica). The policy is that of package replicas. This
 // package supplies it with the servers of each object (object.go), their distances (server.go), and
 // the results of calls (attempt.go).
 //

@@ -1,7 +1,7 @@
 // Package nat adapts a node to NATs and firewalls (docs/protocol/membership.md §5.13,
-// docs/adr/0046-nat-traversal.md). Except for package dialback, the protocols are libp2p's:
-// circuit relay v2, hole punching (DCUtR), UPnP and NAT-PMP. This package decides when to use them,
-// and with which peers.
+// docs/design/connections.md#nat-traversal). Except for package dialback, the protocols are
+// libp2p's: circuit relay v2, hole punching (DCUtR), UPnP and NAT-PMP. This package decides when to
+// use them, and with which peers.
 //
 // A member routes for other nodes, so they must be able to dial it. A node that cannot be dialed
 // runs as a client: it connects to a few members, its routers, and appears in no routing table.

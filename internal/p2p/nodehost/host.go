@@ -1,6 +1,7 @@
-// Package nodehost is a node's only way to its libp2p host (docs/adr/0096-two-kinds-of-host.md).
-// Host has two implementations. One is for a host that serves only the node. The other is for a
-// program's host, on which the node does what any libp2p protocol does.
+// Package nodehost is a node's only way to its libp2p host
+// (docs/design/connections.md#borrowed-hosts). Host has two implementations. One is for a host that
+// serves only the node. The other is for a program's host, on which the node does what any libp2p
+// protocol does.
 //
 //   - host.go: the interface.
 //   - common.go: what both implementations do alike.

@@ -47,7 +47,7 @@ func NewBook(self idspace.ID, size int) (*Book, error) {
 	return &Book{self: self, entries: entries, seeds: seeds, routers: lru.MustNew[idspace.ID, struct{}](size)}, nil
 }
 
-// IDOf returns the node ID of a peer (docs/protocol.md §2.1).
+// IDOf returns the node ID of a peer (docs/protocol/README.md §2.1).
 func IDOf(p peer.ID) idspace.ID { return idspace.Hash([]byte(p)) }
 
 // Add stores a verified node record, unless a newer record of the node is stored.

@@ -16,8 +16,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
-// Admission configures a node of an overlay that admits only certified members (docs/protocol.md
-// §4.8).
+// Admission configures a node of an overlay that admits only certified members
+// (docs/protocol/README.md §4.8).
 type Admission struct {
 	// Rules define which certificates are valid. If they list no operator, this node presents its own
 	// certificate but requires none from peers. NewCertificates sets Rules.Network.

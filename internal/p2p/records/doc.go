@@ -1,5 +1,5 @@
 // Package records signs, verifies and stores the signed records by which nodes identify themselves
-// (docs/protocol.md §4).
+// (docs/protocol/README.md §4).
 //
 //   - Self is this node's own record, which is signed again after every change.
 //   - Verifier checks the records that arrive from peers, and caches the results.

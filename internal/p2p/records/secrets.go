@@ -27,8 +27,8 @@ var (
 	ErrWrongSecret = errors.New("it has a different secret")
 )
 
-// SecretConfig configures a node of an overlay whose members share a secret (docs/protocol.md
-// §4.10).
+// SecretConfig configures a node of an overlay whose members share a secret
+// (docs/protocol/README.md §4.10).
 type SecretConfig struct {
 	Secrets []string
 	// Optional makes the node present its proofs, but require none from its peers.

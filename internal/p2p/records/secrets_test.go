@@ -34,7 +34,7 @@ func TestSecretsCheck(t *testing.T) {
 	}
 }
 
-// The example of docs/protocol.md §4.10.
+// The example of docs/protocol/README.md §4.10.
 func TestSecretProofVector(t *testing.T) {
 	if got, want := hex.EncodeToString(secretsOf("default", oldSecret).Proofs("peer")), "5646971b29a38b4caf4b8c64e2c66eda"; got != want {
 		t.Errorf("got %s, want %s", got, want)

@@ -10,7 +10,7 @@
 //
 // The same counters show when the host's link is congested (congestion.go), and when a connection
 // keeps retransmitting data that has arrived (spurious.go).
-// See docs/adr/0076-stalled-connections.md.
+// See docs/design/connections.md#stalled-connections.
 package stall
 
 import (

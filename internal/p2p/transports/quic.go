@@ -14,7 +14,7 @@ import (
 )
 
 // newQUIC returns libp2p's QUIC transport without path MTU discovery, whose probes are almost half
-// of a new connection's bytes (docs/adr/0089-fixed-quic-packet-size.md).
+// of a new connection's bytes (docs/design/connections.md#packet-size).
 func newQUIC(key crypto.PrivKey, sockets *quicreuse.ConnManager, psk pnet.PSK, gater connmgr.ConnectionGater,
 	resources network.ResourceManager, opts ...libp2pquic.Option,
 ) (transport.Transport, error) {

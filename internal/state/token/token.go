@@ -1,4 +1,5 @@
-// Package token encodes the invitation to a private overlay as one word (docs/networking.md).
+// Package token encodes the invitation to a private overlay as one word
+// (docs/operations/access.md).
 package token
 
 import (

@@ -33,8 +33,8 @@ const (
 // goroutines, locks, clocks or sockets.
 const TopPure = 6
 
-// layers refines the picture in docs/architecture.md. For why application messages have their own
-// package, see docs/adr/0041-directory-tree.md.
+// layers refines the picture in docs/design/architecture.md. For why application messages have
+// their own package, see docs/design/routing.md#state-machines.
 var layers = []Package{
 	{Path: "protocol/idspace", Layer: 0},
 	{Path: "protocol/keyrange", Layer: 0},

@@ -36,7 +36,7 @@ import (
 func protocol(t *testing.T) (text string, rows map[string][][]string) {
 	t.Helper()
 	var b []byte
-	for _, name := range []string{"protocol.md", "protocol/membership.md", "protocol/objects.md", "protocol/runs.md", "protocol/extensions.md"} {
+	for _, name := range []string{"protocol/README.md", "protocol/membership.md", "protocol/objects.md", "protocol/runs.md", "protocol/extensions.md"} {
 		page, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", name))
 		if err != nil {
 			t.Fatal(err)
@@ -96,7 +96,7 @@ func TestProtocolTables(t *testing.T) {
 	for _, k := range wire.Kinds() {
 		name := string(wire.New(k).ProtoReflect().Descriptor().Name())
 		if row := fmt.Sprintf("\n| %d | `%s` |", k, name); !strings.Contains(text, row) {
-			t.Errorf("docs/protocol.md has no row %s", row)
+			t.Errorf("docs/protocol/README.md has no row %s", row)
 		}
 	}
 }
@@ -125,12 +125,12 @@ func compareRows(t *testing.T, name string, want, have [][]string) {
 		}
 	}
 	if len(numbered) != len(want) {
-		t.Errorf("%s: %d rows in docs/protocol.md, %d in the schema", name, len(numbered), len(want))
+		t.Errorf("%s: %d rows in docs/protocol/README.md, %d in the schema", name, len(numbered), len(want))
 		return
 	}
 	for i, w := range want {
 		if !hasRow(numbered[i:i+1], w...) {
-			t.Errorf("%s: docs/protocol.md has %q, the schema %q", name, numbered[i], w)
+			t.Errorf("%s: docs/protocol/README.md has %q, the schema %q", name, numbered[i], w)
 		}
 	}
 }
@@ -156,7 +156,7 @@ func TestProtocolLimits(t *testing.T) {
 		"MaxWitnesses": wire.MaxWitnesses, "MaxNamed": wire.MaxNamed, "MaxItems": wire.MaxItems, "MaxRouters": wire.MaxRouters, "MaxGuests": wire.MaxGuests,
 	} {
 		if row := fmt.Sprintf("| `%s` | %d |", name, value); !strings.Contains(text, row) {
-			t.Errorf("docs/protocol.md has no row %s", row)
+			t.Errorf("docs/protocol/README.md has no row %s", row)
 		}
 	}
 }
@@ -189,18 +189,18 @@ func TestProtocolConstants(t *testing.T) {
 	} {
 		want := strings.ReplaceAll(strings.Trim(fmt.Sprint(values), "[]"), " ", ", ")
 		if row := fmt.Sprintf("\n| %s | %s |", name, want); !strings.Contains(text, row) {
-			t.Errorf("docs/protocol.md has no row %s", row)
+			t.Errorf("docs/protocol/README.md has no row %s", row)
 		}
 	}
 }
 
-// TestProtocolVectors computes every test vector of docs/protocol.md again.
+// TestProtocolVectors computes every test vector of docs/protocol/README.md again.
 func TestProtocolVectors(t *testing.T) {
 	text, _ := protocol(t)
 	_, block, _ := strings.Cut(text, "```vectors\n")
 	block, _, _ = strings.Cut(block, "```")
 	if want := vectors(t); block != want {
-		t.Errorf("docs/protocol.md says\n%s\nand should say\n%s", block, want)
+		t.Errorf("docs/protocol/README.md says\n%s\nand should say\n%s", block, want)
 	}
 }
 

@@ -1,4 +1,4 @@
-// Command chaos checks the guarantees in docs/guarantees.md with real processes and LevelDB, on
+// Command chaos checks the guarantees in docs/library/calls.md with real processes and LevelDB, on
 // loopback. It runs workloads on registers, leaders, values, messages and objects while it injects
 // faults, and then checks their history:
 //

@@ -64,7 +64,7 @@ func (p blockedPair) registers(ctx context.Context) (atCaller, atServer *tapestr
 	return atCaller, atServer
 }
 
-// guaranteedCalls has the calls in the first table of docs/guarantees.md that leave the nodes
+// guaranteedCalls has the calls in the first table of docs/library/calls.md that leave the nodes
 // running, and store lookups.
 var guaranteedCalls = []struct {
 	name string

@@ -1,6 +1,6 @@
-// Package connect serves the method CONNECT for listed origins (ADR 99). Clients that use the
-// mirror as their proxy send https through it too. The mirror can neither read nor cache those
-// bytes.
+// Package connect serves the method CONNECT for listed origins
+// (docs/design/mirror.md#caching-by-url). Clients that use the mirror as their proxy send https
+// through it too. The mirror can neither read nor cache those bytes.
 package connect
 
 import (

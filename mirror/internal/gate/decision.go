@@ -14,7 +14,8 @@ import (
 )
 
 // A machine stores the origin's latest decision about a principal in a scope: a refusal or an
-// admission. They have separate keys, and any response under refusalKey is a refusal. See ADR 71.
+// admission. They have separate keys, and any response under refusalKey is a refusal. See
+// docs/design/mirror.md#access-to-copies.
 
 func refusalKey(scope string) responses.Key   { return responses.Key{Method: "REFUSAL", URL: scope} }
 func admissionKey(scope string) responses.Key { return responses.Key{Method: "ADMISSION", URL: scope} }

@@ -9,7 +9,7 @@ import (
 
 // A registry's token may outlive a revocation, so it decides only about content that is older than
 // the token. Like a direct client, the mirror gets a new one at the start of each pull, and uses it
-// for the parts of the image. See ADR 71.
+// for the parts of the image. See docs/design/mirror.md#registry-tokens.
 
 // maxTokenAge is how long requests for single blobs share a token.
 const maxTokenAge = 10 * time.Second

@@ -18,7 +18,7 @@ import (
 // the client has presented, and the origin checks that later. This has three effects: runtimes that
 // take their challenge from /v2/ authenticate, although that path names no registry; the mirror
 // sees the same credential in every pull, and so recognizes a client during an outage; and a pull
-// does not depend on the origin's token service. See ADR 71.
+// does not depend on the origin's token service. See docs/design/mirror.md#registry-tokens.
 
 const (
 	tokenPath = "/v2/token"

@@ -1,4 +1,5 @@
-// Package urlcache is the mirror's shared HTTP cache for files that clients name by URL (ADR 99).
+// Package urlcache is the mirror's shared HTTP cache for files that clients name by URL
+// (docs/design/mirror.md#caching-by-url).
 //
 // One function decides each step of a request (decide.go). The request first looks for a fresh
 // response here and at peers (records.go). Otherwise one client of one host asks the origin with a

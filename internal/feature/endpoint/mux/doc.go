@@ -1,5 +1,5 @@
 // Package mux carries the connections from one client node to the services of one server node
-// (docs/protocol/services.md, docs/adr/0063-resumable-sessions.md).
+// (docs/protocol/services.md, docs/design/connections.md#sessions).
 //
 // A [Session] holds the connections, and outlives its paths, the streams that carry its frames:
 //

@@ -1,6 +1,6 @@
 // Package journal is a write-ahead record of the objects that a node publishes. Each change is
 // persisted before it is sent to the overlay, so a restart neither loses an object nor revives a
-// withdrawn one (docs/adr/0018-journal-before-publishing.md).
+// withdrawn one (docs/design/pointers.md#the-journal).
 //
 // The [Journal] has one record per object, or one segment for a large batch. A caller locks the
 // record, changes it, and submits its request to the core before unlocking, so the journal and the
