@@ -8,5 +8,5 @@ import "embed"
 
 // Files contains the Markdown documents.
 //
-//go:embed *.md adr/*.md protocol/*.md
+//go:embed *.md */*.md
 var Files embed.FS
