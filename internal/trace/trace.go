@@ -1,5 +1,24 @@
 // Package trace writes the steps of all nodes of a test to one file (CONTRIBUTING.md, "Tracing a
 // failed test"). Each step is written when it happens, so in virtual time the lines are in order.
+//
+// The variable TAPESTRY_TRACE names the file to append to, or is "-" for the test's output. It
+// works in every test binary, also in other modules, and in no other program. Trace one test at a
+// time. Tracing does not change a simulation, but hosts in a bubble depend on the Go scheduler, so
+// their failures may take several runs to recur.
+//
+// A line has the virtual time in seconds, the node, a verb, the peer if there is one, and the
+// fields that are not zero. A deadline counts from an hour before the start. The verbs are:
+//
+//	<-, ->, =>                a message is received, sent, or sent with a dial if there is no link
+//	local                     a request, a notification from the host, or a message between state
+//	                          machines, such as Changed for a change of the routing tables
+//	deliver, event, timer     an outcome or upcall, an event for observers, an expired timer
+//	dial, dialed, dial-error  the start, result and error of a dial
+//	drop                      a real host has dropped a message
+//
+// To follow a request across nodes, grep for its object, take Call= from a line with -> or =>, and
+// grep for that. Each request to a root is a call of its own. Runs and batches do not name their
+// objects.
 package trace
 
 import (
