@@ -23,7 +23,7 @@ func tapestryExperiments() []Experiment {
 		}},
 	}, {
 		Name:     "proximity",
-		Flags:    "--fast --nodes=400 --objects=0 --warmup=2m",
+		Flags:    "--fast --nodes=400 --objects=0 --lookup-every=20ms --warmup=2m",
 		Variants: []string{"", "--without=proximity"},
 		Claims: []Claim{{
 			Text: "The median stretch to a near node is about 3.", Source: "Tapestry §V",
