@@ -59,7 +59,7 @@ func (a *audit) onResponse(_ env.Env, c *contact, _ *wire.Routed, m *wire.Locate
 // isOwnPointer reports whether f is this node's live pointer to the audited object.
 func (a *audit) isOwnPointer(f *wire.FoundReplica) bool {
 	d, err := decode(a.owner.cfg, pointers.Key{GUID: a.request.GUID, App: a.request.App}, f)
-	return err == nil && !d.Record.Withdrawn && d.server() == a.owner.cfg.Self
+	return err == nil && !d.withdrawn && d.server == a.owner.cfg.Self
 }
 
 // advance sends the next queries, and finishes the audit when all keys are done.

@@ -19,7 +19,7 @@ import (
 // replica is a server found by a lookup.
 type replica struct {
 	env.Replica
-	sequence     pointers.Sequence
+	pointer      *wire.SignedRecord // a batch record that includes the object; nil if a responder has vouched
 	node         *wire.NodeRecord
 	reportedDead bool      // one of the server's neighbors has reported it dead
 	match        int       // number of leading zone labels shared with the requested zone
@@ -39,6 +39,7 @@ type collector struct {
 	links Links
 	view  *vicinity.View
 	store *pointers.Store
+	names *names
 }
 
 var (
@@ -83,18 +84,24 @@ func (c collector) addReplica(a *lookup, f *wire.FoundReplica, via []idspace.ID,
 		c.merge(a, &again, now)
 		return nil
 	}
-	o, err := decode(c.cfg, a.key, f)
+	var o decodedReplica
+	var err error
+	if f.Pointer == nil && c.cfg.Trusting {
+		o, err = c.names.decode(c.cfg.Space, f)
+	} else {
+		o, err = decode(c.cfg, a.key, f)
+	}
 	if err != nil {
 		return err
 	}
-	if slices.Contains(a.dead, o.server()) {
+	if slices.Contains(a.dead, o.server) {
 		return errUnresponsive
 	}
-	if o.Record.Withdrawn {
-		a.addTombstone(o.server(), pointers.SequenceOf(o.Record))
+	if o.withdrawn {
+		a.addTombstone(o.server, o.sequence)
 		return errWithdrawn
 	}
-	if slices.Contains(a.Without, o.server()) || c.store.Barred.Has(o.server(), o.node) {
+	if slices.Contains(a.Without, o.server) || c.store.Barred.Has(o.server, o.node) {
 		return errExcluded
 	}
 	match, ok := a.zone().match(o.node.Zone)
@@ -103,10 +110,10 @@ func (c collector) addReplica(a *lookup, f *wire.FoundReplica, via []idspace.ID,
 	}
 	c.merge(a, &replica{
 		Replica: env.Replica{
-			Server: o.server(), Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Via: via, Coord: wire.CoordIn(f.Coord), Doors: f.Doors,
-			Pointer: f.Pointer, Routers: o.node.Routers, Guests: o.node.Guests,
+			Server: o.server, Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Via: via, Coord: wire.CoordIn(f.Coord), Doors: f.Doors,
+			Sequence: o.sequence, Routers: o.node.Routers, Guests: o.node.Guests,
 		},
-		sequence:     pointers.SequenceOf(o.Record),
+		pointer:      f.Pointer,
 		node:         o.node,
 		match:        match,
 		reportedDead: f.Doubted,
@@ -125,25 +132,30 @@ func (c collector) addStored(a *lookup, o offer, now mono.Time) {
 	c.merge(a, &replica{
 		Replica: env.Replica{
 			Server: o.Server.ID, Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Coord: wire.CoordIn(f.Coord),
-			Pointer: f.Pointer, Routers: node.Routers, Guests: node.Guests,
+			Sequence: o.Sequence(), Routers: node.Routers, Guests: node.Guests,
 		},
-		sequence: o.Sequence(), node: node, match: o.match, reportedDead: f.Doubted,
+		pointer: o.Record(), node: node, match: o.match, reportedDead: f.Doubted,
 	}, now)
 }
 
 // foundWith returns the replica that this node has verified with the same records as f, or nil.
 func (a *lookup) foundWith(f *wire.FoundReplica) *replica {
-	same := func(x, y *wire.SignedRecord) bool {
-		return bytes.Equal(x.GetPayload(), y.GetPayload()) && bytes.Equal(x.GetPublicKey(), y.GetPublicKey())
-	}
 	for _, verified := range [...][]*replica{a.found, a.previous} {
 		for _, r := range verified {
-			if same(r.Pointer, f.Pointer) && same(r.Record, f.Server) {
+			samePointer := r.Sequence == sequenceIn(f)
+			if f.Pointer != nil {
+				samePointer = isSame(r.pointer, f.Pointer)
+			}
+			if samePointer && isSame(r.Record, f.Server) {
 				return r
 			}
 		}
 	}
 	return nil
+}
+
+func isSame(x, y *wire.SignedRecord) bool {
+	return bytes.Equal(x.GetPayload(), y.GetPayload()) && bytes.Equal(x.GetPublicKey(), y.GetPublicKey())
 }
 
 // merge adds n to a lookup's results. This node's own distance to the server outweighs any
@@ -166,8 +178,8 @@ func (c collector) merge(a *lookup, n *replica, now mono.Time) {
 	if n.node.Newer(o.node) {
 		o.Record, o.node, o.Routers, o.Guests = n.Record, n.node, n.Routers, n.Guests
 	}
-	if n.sequence.Above(o.sequence) {
-		o.sequence = n.sequence
+	if pointers.Sequence(n.Sequence).Above(o.Sequence) {
+		o.Sequence = n.Sequence
 	}
 }
 

@@ -58,6 +58,7 @@ const roots = envtest.Roots
 //	within 5ms                    set the RTT of the farthest neighbor; the default is 1h
 //	holders KEY NODE …            set the root of a key and its successors; the default is unknown
 //	relayed NODE                  only a neighbor reaches this node
+//	probed NODE=10ms              it has no link, and has just responded to a probe
 //	stale NODE                    its distance is due for another sample
 //	disputed NODE                 its next probe contradicts an old distance
 //	role client|member            set this node's role
@@ -213,7 +214,7 @@ func (s *harness) run(t *testing.T, d *datadriven.TestData) string {
 		s.down(d)
 	case "strangers":
 		s.l.OnStrangers(&env.Strangers{Until: s.Env.Now().Add(s.Duration(d.CmdArgs[0].Key))})
-	case "site", "within", "holders", "relayed", "role", "leaves", "stale", "disputed":
+	case "site", "within", "holders", "relayed", "role", "leaves", "stale", "disputed", "probed":
 		s.place.configure(d)
 	case "timers":
 		return fmt.Sprintln(s.Env.Timers())

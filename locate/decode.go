@@ -11,14 +11,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
 
-// decodedReplica holds the decoded records of a wire.FoundReplica. Their signatures were verified
+// decodedReplica is what the records of a wire.FoundReplica say. Their signatures were verified
 // when the message arrived.
 type decodedReplica struct {
-	pointers.Deposit // only the records and the membership proof are set
-	node             *wire.NodeRecord
+	server    idspace.ID
+	node      *wire.NodeRecord
+	sequence  pointers.Sequence
+	withdrawn bool
 }
-
-func (o decodedReplica) server() idspace.ID { return wire.ID(o.Record.Server) }
 
 // decode decodes the records of f, and checks that they belong to key and to this network.
 func decode(cfg *Config, key pointers.Key, f *wire.FoundReplica) (o decodedReplica, err error) {
@@ -26,21 +26,28 @@ func decode(cfg *Config, key pointers.Key, f *wire.FoundReplica) (o decodedRepli
 	if err != nil {
 		return o, err
 	}
-	if o.Deposit, err = pointers.OpenSingle(cfg.Space, f.Pointer, rec, f.Under, f.Proof); err != nil {
+	d, err := pointers.OpenSingle(cfg.Space, f.Pointer, rec, f.Under, f.Proof)
+	if err != nil {
 		return o, err
 	}
+	o = decodedReplica{server: wire.ID(d.Record.Server), sequence: pointers.SequenceOf(d.Record), withdrawn: d.Record.Withdrawn}
 	if o.node, err = f.Server.Node(); err != nil {
 		return o, err
 	}
 	switch {
 	case rec.Network != cfg.Network || o.node.Network != cfg.Network:
 		err = fmt.Errorf("records of networks %q and %q", rec.Network, o.node.Network)
-	case o.Key() != key:
+	case d.Key() != key:
 		err = errors.New("record is for another object")
-	case cfg.Space.Truncate(o.node.ID()) != o.server():
+	case cfg.Space.Truncate(o.node.ID()) != o.server:
 		err = errors.New("node record does not belong to the server")
 	}
 	return o, err
+}
+
+// sequenceIn returns the sequence of a replica without a pointer.
+func sequenceIn(f *wire.FoundReplica) pointers.Sequence {
+	return pointers.Sequence{Generation: f.Generation, Counter: f.Counter}
 }
 
 // claimedRTT returns the RTT that the responder reports for replica f. The value is untrusted, so

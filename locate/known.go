@@ -31,7 +31,7 @@ func (a *lookup) known() knownReplicas {
 // pack returns the fingerprints of k for the query with the given call number.
 func (k knownReplicas) pack(call env.Call) (packed []byte) {
 	for _, r := range k {
-		packed = wire.AppendPrint(packed, fingerprint(call, r.Server, r.sequence, r.node.Stamp()))
+		packed = wire.AppendPrint(packed, fingerprint(call, r.Server, r.Sequence, r.node.Stamp()))
 	}
 	return packed
 }
@@ -45,7 +45,8 @@ func (k knownReplicas) restore(m *wire.LocateReply) error {
 		}
 		r := k[c.Index]
 		m.Replicas = append(m.Replicas, &wire.FoundReplica{
-			Pointer: r.Pointer, Server: r.Record, RttUs: c.RttUs, Doubted: c.Doubted, LeftS: c.LeftS,
+			Pointer: r.pointer, Server: r.Record, Generation: r.Sequence.Generation, Counter: r.Sequence.Counter,
+			RttUs: c.RttUs, Doubted: c.Doubted, LeftS: c.LeftS,
 		})
 	}
 	m.Confirmed = nil

@@ -101,13 +101,16 @@ func (r *replica) needsProbe() bool {
 
 // fillKnownRTT copies the RTT of the link to r's server into r, if there is a link. If the server
 // has not been heard from for maxSilence, it may be dead. The RTT is then not marked as
-// measured, so that the server may still be probed.
+// measured, so that the server may still be probed. Without a link, an earlier lookup's probe may
+// serve.
 func (p *prober) fillKnownRTT(e env.Env, r *replica) {
 	if r.Server == p.cfg.Self {
 		r.RTT, r.Measured = 0, true
 	} else if rtt, ok := p.links.RTT(r.Server); ok && !r.verified && !r.unreachable {
 		heard, healthy := p.links.Heard(r.Server)
 		r.RTT, r.Measured, r.isNeighbor, r.linked = rtt, healthy && e.Now().Sub(heard) < maxSilence, true, healthy
+	} else if rtt, ok := p.view.JustProbed(r.Server, e.Now()); ok && r.needsProbe() && !r.reportedDead {
+		r.RTT, r.OwnRTT, r.Measured = rtt, true, true
 	}
 }
 

@@ -47,10 +47,10 @@ func (rs *responder) page(e env.Env, key pointers.Key, by requester, after idspa
 	return all[:min(len(all), wire.MaxFound)]
 }
 
-// advanceList records the reply m in the paging state. direct tells whether only the root was
-// allowed to reply.
-func (at *rootState) advanceList(m *wire.LocateReply, direct bool) {
-	servers, list := serversIfFull(m), &at.list
+// advanceList records the reply m, and its servers if it is full, in the paging state. direct tells
+// whether only the root was allowed to reply.
+func (at *rootState) advanceList(m *wire.LocateReply, servers []idspace.ID, direct bool) {
+	list := &at.list
 	ended := len(m.Replicas) < wire.MaxFound && (direct || m.Root || len(m.Replicas) == 0)
 	switch {
 	case ended && m.Overflow:

@@ -25,6 +25,7 @@ type place struct {
 	holders       map[idspace.ID][]idspace.ID
 	relayed       idspace.ID
 	leavesChanged mono.Time
+	probed        map[idspace.ID]time.Duration
 	stale         map[idspace.ID]bool
 	disputes      map[idspace.ID]int
 }
@@ -32,7 +33,7 @@ type place struct {
 func newPlace(s *harness) *place {
 	return &place{
 		s: s, farthest: time.Hour, holders: make(map[idspace.ID][]idspace.ID), leavesChanged: s.Env.Now().Add(-time.Hour),
-		stale: make(map[idspace.ID]bool), disputes: make(map[idspace.ID]int),
+		stale: make(map[idspace.ID]bool), disputes: make(map[idspace.ID]int), probed: make(map[idspace.ID]time.Duration),
 	}
 }
 
@@ -57,6 +58,8 @@ func (p *place) configure(d *datadriven.TestData) {
 		for _, a := range d.CmdArgs[1:] {
 			p.holders[p.s.Key(first)] = append(p.holders[p.s.Key(first)], e.ID(a.Key))
 		}
+	case "probed":
+		p.probed[e.ID(first)] = p.s.Duration(d.CmdArgs[0].Vals[0])
 	case "stale":
 		p.stale[e.ID(first)] = true
 	case "disputed":
@@ -77,6 +80,11 @@ func (p *place) Suspect(idspace.ID) bool                         { return false 
 
 func (p *place) Distance(id idspace.ID, _ mono.Time) (time.Duration, bool) { return p.s.links.RTT(id) }
 func (p *place) IsStale(id idspace.ID, _ mono.Time) bool                   { return p.stale[id] }
+
+func (p *place) JustProbed(id idspace.ID, _ mono.Time) (time.Duration, bool) {
+	rtt, ok := p.probed[id]
+	return rtt, ok
+}
 
 // IsDisputed is true for as many calls as the script has asked for.
 func (p *place) IsDisputed(id idspace.ID, _ mono.Time) bool {

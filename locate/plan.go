@@ -67,8 +67,9 @@ type plan struct {
 	holder neighbor   // asked for its own pointers, unless it is zero
 	near   []neighbor // asked at the same time
 
-	asksRoot bool // one root is asked
-	salt     int  // of that root
+	asksRoot bool       // one root is asked
+	salt     int        // of that root
+	through  idspace.ID // a linked successor, which may reply for that root; or zero
 }
 
 // takesAny reports whether the caller stops at the first few servers that it gets.
@@ -127,10 +128,12 @@ func (s *surroundings) planForList() plan {
 		return plan{own: s.held, defers: true}
 	case s.isHolder && s.stored == 0:
 		return plan{}
-	case s.compact:
-		return s.anyRoot()
 	case len(s.closeRoots) > 0:
 		return plan{defers: true, asksRoot: true, salt: s.closeRoots[uint64(s.request.Call)%uint64(len(s.closeRoots))]}
+	case s.compact && !s.holder.id.IsZero():
+		return plan{defers: true, asksRoot: true, salt: s.holder.salt, through: s.holder.id}
+	case s.compact:
+		return s.anyRoot()
 	}
 	return plan{}
 }

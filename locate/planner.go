@@ -27,8 +27,9 @@ type planner struct {
 }
 
 // observe returns the input of the plan for a lookup that has checked the local store.
-func (pl planner) observe(e env.Env, a *lookup, stored []offer) *surroundings {
-	s := &surroundings{request: &a.LocateRequest, roots: len(a.roots), trusting: pl.cfg.Trusting, stored: a.countLive(pl.cfg.Self)}
+// live is the number of its servers that count.
+func (pl planner) observe(e env.Env, a *lookup, stored []offer, live int) *surroundings {
+	s := &surroundings{request: &a.LocateRequest, roots: len(a.roots), trusting: pl.cfg.Trusting, stored: live}
 	if needsAllRoots(s.request) || pl.view.IsChanging(e.Now()) {
 		return s
 	}
@@ -37,7 +38,7 @@ func (pl planner) observe(e env.Env, a *lookup, stored []offer) *surroundings {
 	s.compact = pl.view.AllWithin(links.CompactRTT)
 	s.wide = !s.compact && !pl.view.MostWithin(links.CompactRTT)
 	s.reachesRoots = true
-	truncated := len(a.found) >= wire.MaxFound || (a.Goal.IsPaged() && s.stored > 0 && pl.store.Overflowed(a.key, e.Now()))
+	truncated := len(stored) >= wire.MaxFound || (a.Goal.IsPaged() && s.stored > 0 && pl.store.Overflowed(a.key, e.Now()))
 	for salt := range a.roots {
 		pl.observeSalt(e, a, s, stored, salt, truncated)
 		if s.trusting && s.settled && !s.wide && s.holdsCurrentList() { // No other salt matters.
@@ -52,6 +53,15 @@ func (pl planner) observe(e env.Env, a *lookup, stored []offer) *surroundings {
 		}
 	}
 	return s
+}
+
+// hasCurrentList reports whether a lookup of this node would take the stored pointers, of which
+// some are live, for the whole list without asking any root.
+func (pl planner) hasCurrentList(e env.Env, key pointers.Key, stored []offer) bool {
+	request := env.LocateRequest{GUID: key.GUID, Goal: env.GoalHedgedEvery, Deadline: e.Now().Add(giveUpTime)}
+	a := &lookup{LocateRequest: request, key: key, evidence: evidence{roots: make([]rootState, pl.cfg.Roots)}}
+	p := pl.observe(e, a, stored, len(stored)).plan()
+	return p.defers && len(p.own) > 0
 }
 
 // countLive counts the servers found that are not reported dead. A caller with Enough wants others

@@ -3,7 +3,6 @@ package locate
 import (
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
-	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
 
 // A busy caller must soon learn of a new server, although the servers rarely change. So it polls
@@ -25,20 +24,13 @@ func (ls *lookups) poll(e env.Env, a *lookup) {
 
 // restored returns the result r of an earlier lookup as a replica that has not been measured.
 func (a *lookup) restored(r env.Replica) (_ *replica, ok bool) {
-	if r.Pointer == nil || r.Record == nil {
-		return nil, false
-	}
-	pointer, err := r.Pointer.Batch()
-	if err != nil {
-		return nil, false
-	}
 	node, err := r.Record.Node()
 	if err != nil {
 		return nil, false
 	}
 	r.Measured, r.Suspect = false, false
 	match, ok := a.zone().match(node.Zone)
-	return &replica{Replica: r, sequence: pointers.SequenceOf(pointer), node: node, match: match}, ok
+	return &replica{Replica: r, node: node, match: match}, ok
 }
 
 // onPollReply ends a poll. m is nil if the root has refused, or its reply is malformed.

@@ -15,13 +15,15 @@ const minQueryTimeout = 100 * time.Millisecond
 // A querier builds queries, and routes them.
 type querier struct {
 	Router
-	links Links
+	links    Links
+	trusting bool
 }
 
 // newQuery completes m with the parameters of req, and wraps it in an envelope addressed to key.
 func (qr querier) newQuery(e env.Env, req *env.LocateRequest, call env.Call, key idspace.ID, m *wire.Locate) *wire.Routed {
 	m.Guid, m.App, m.Limit, m.Coord = req.GUID[:], req.App, uint32(qr.queryLimit(req)), qr.links.Coord()
 	m.Zone, m.Local, m.Cached = strings.TrimRight(req.Zone, "/"), req.Local, req.ForMessage
+	m.Trusting = qr.trusting
 	return &wire.Routed{
 		Call: uint64(call), Key: key[:], BodyKind: wire.BodyKind_BODY_LOCATE, Explain: req.Explain || req.Traced,
 		Body:       wire.Pack(m),

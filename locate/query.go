@@ -64,6 +64,10 @@ func (ls *lookups) openRootQuery(e env.Env, a *lookup, salt int) (env.Call, *wir
 	q := query{lookup: a, salt: salt}
 	setTimer(e, timerRetry, call, e.Now().Add(retryTimeout))
 	m := &wire.Locate{Salt: uint32(salt), Fresh: a.Fresh || at.rootOnly, All: a.Goal.IsPaged()}
+	if at.close {
+		m.HasRecords, m.OrSuccessor = ls.collector.names.suffice(e.Now()), m.Fresh
+		q.close, at.close = true, false
+	}
 	if at.list.state == listRequested {
 		m.After = at.list.after[:]
 	} else { // Confirmations would lose the order of a page.
@@ -72,6 +76,14 @@ func (ls *lookups) openRootQuery(e env.Env, a *lookup, salt int) (env.Call, *wir
 	}
 	ls.queries[call] = q
 	return call, m
+}
+
+// askForRecords repeats the query q, whose reply has named a record that this node lacks.
+func (ls *lookups) askForRecords(e env.Env, q query) {
+	at := &q.lookup.roots[q.salt]
+	ls.closeCalls(e, at)
+	at.tries = 0
+	ls.queryRoot(e, q.lookup, q.salt)
 }
 
 // cancel abandons a lookup without reporting a result.

@@ -58,25 +58,26 @@ func (ls *lookups) recordReply(e env.Env, q query, r *wire.Routed, m *wire.Locat
 	at.isSelf, at.doubt = via(r) == nil, absence.Doubt(m.Doubt)
 	at.unvouched = append(at.unvouched, ls.collector.unvouchedIn(m)...)
 	at.unresponsive = ls.collector.unresponsiveIn(e, m)
-	if listed := serversIfFull(m); listed != nil {
+	listed := ls.collector.serversIfFull(m)
+	if listed != nil {
 		at.listed = append(at.listed, listed...)
 	} else {
 		at.listed = nil
 	}
 	if a.Goal.IsPaged() {
-		at.advanceList(m, a.Fresh || at.rootOnly)
+		at.advanceList(m, listed, a.Fresh || at.rootOnly)
 	}
 }
 
 // serversIfFull returns the servers listed in m if m has the maximum number of replicas, and so may
 // have been truncated. Otherwise it returns nil.
-func serversIfFull(m *wire.LocateReply) (named []idspace.ID) {
+func (c collector) serversIfFull(m *wire.LocateReply) (named []idspace.ID) {
 	if len(m.Replicas) < wire.MaxFound {
 		return nil
 	}
 	for _, f := range m.Replicas {
-		if rec, err := f.Pointer.Batch(); err == nil {
-			named = append(named, wire.ID(rec.Server))
+		if node, err := f.Server.Node(); err == nil {
+			named = append(named, c.cfg.Space.Truncate(node.ID()))
 		}
 	}
 	return named

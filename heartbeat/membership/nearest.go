@@ -15,7 +15,7 @@ import (
 // Nearest returns up to limit known members that are closest to key, best candidate for key's root
 // first (by surrogate distance). The result may include this node if it is a member.
 func (m *Member) Nearest(key idspace.ID, limit int) []idspace.ID {
-	var near []idspace.ID
+	near := make([]idspace.ID, 0, min(limit, len(m.known.order))+1)
 	farthest := uint64(math.MaxUint64) // distance of the last entry once the result is full
 	for _, p := range m.known.order {
 		far := m.tables.Space.Delta(&p.id, &key)

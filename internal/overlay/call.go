@@ -92,8 +92,11 @@ func (n *Node) DoAndNotify(ctx context.Context, op string, id idspace.ID, reques
 // follow is like DoAndNotify, but passes intermediate lookup results to found. If found returns
 // false, follow returns without an outcome.
 func (n *Node) follow(ctx context.Context, op string, id idspace.ID, request Request, submitted func(), found func([]env.Replica) bool) (*env.Outcome, error) {
-	ctx, cancel := WithDefaultTimeout(ctx)
-	defer cancel()
+	if _, bounded := ctx.Deadline(); !bounded {
+		var cancel context.CancelFunc
+		ctx, cancel = WithDefaultTimeout(ctx)
+		defer cancel()
+	}
 	s := n.StartSpan(ctx, op, id)
 	if s.IsRecording() {
 		request = traced(request)

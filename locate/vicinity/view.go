@@ -22,6 +22,7 @@ type Links interface {
 	Suspect(id idspace.ID) bool
 	SmoothedRTT(id idspace.ID) (time.Duration, bool)
 	Distance(id idspace.ID, now mono.Time) (time.Duration, bool)
+	JustProbed(id idspace.ID, now mono.Time) (time.Duration, bool)
 	IsDisputed(id idspace.ID, now mono.Time) bool
 	IsStale(id idspace.ID, now mono.Time) bool
 }

@@ -129,6 +129,16 @@ func (t *Table) Distance(id idspace.ID, now mono.Time) (time.Duration, bool) {
 	return d.rtt(), true
 }
 
+// JustProbed is like Distance, for a node without a link that has responded too recently to need
+// another probe.
+func (t *Table) JustProbed(id idspace.ID, now mono.Time) (time.Duration, bool) {
+	d := t.unlinked.find(id)
+	if d == nil || t.Link(id) != nil || now.Sub(d.sampled) >= minRefresh || t.IsDisputed(id, now) {
+		return 0, false
+	}
+	return t.Distance(id, now)
+}
+
 // IsDisputed reports whether the distance to id rests on an old sample that the latest contradicts.
 // At most two further samples decide between them.
 func (t *Table) IsDisputed(id idspace.ID, now mono.Time) bool {

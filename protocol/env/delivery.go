@@ -66,7 +66,6 @@ func StatusOf(r wire.Refusal) Status {
 type Replica struct {
 	Server   idspace.ID
 	Record   *wire.SignedRecord // the server's node record, which has its addresses
-	Pointer  *wire.SignedRecord // a batch record that is known to include the object
 	RTT      time.Duration      // the pointer holder's estimate, unless OwnRTT or Measured is set
 	OwnRTT   bool               // RTT is this node's distance to the server
 	Measured bool               // like OwnRTT, and the server has just been heard from
@@ -77,6 +76,8 @@ type Replica struct {
 	Doors    []byte             // the server's relay neighbors as packed wire.ServerRefs, if known
 	Guests   bool               // the server also publishes for non-member peers such as Kubo
 	Routers  []byte             // if the server is a client: the packed IDs of its routers
+
+	Sequence struct{ Generation, Counter uint64 } // of the server's pointer; see pointers.Sequence
 }
 
 // Found reports partial results of a lookup for a list, or one with Early set. Each server is

@@ -81,7 +81,7 @@ func (m *LocateReply) check() error {
 		}
 	}
 	for _, r := range m.Replicas {
-		if err := errors.Join(checkRecord(r.GetPointer()), checkRecord(r.GetServer()), checkCoord(r.GetCoord()), checkRelays(r.GetDoors()), checkProof(r.GetProof(), r.GetUnder())); err != nil {
+		if err := errors.Join(r.checkRecords(), checkCoord(r.GetCoord()), checkRelays(r.GetDoors()), checkProof(r.GetProof(), r.GetUnder())); err != nil {
 			return err
 		}
 	}
@@ -89,6 +89,13 @@ func (m *LocateReply) check() error {
 		return fmt.Errorf("%d nearest nodes, at most %d allowed", len(m.Nearest), MaxNearest)
 	}
 	return cmp.Or(checkRecords(m.Nearest), checkOptionalRecord(m.Testimony), checkOptionalID("unresponsive server", m.Silent))
+}
+
+func (r *FoundReplica) checkRecords() error {
+	if r.GetName() != 0 && r.Pointer == nil {
+		return checkOptionalRecord(r.Server)
+	}
+	return errors.Join(checkRecord(r.GetPointer()), checkRecord(r.GetServer()))
 }
 
 // restore gives a sealed message the application that its sender has left out.

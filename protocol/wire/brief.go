@@ -48,6 +48,7 @@ func (m *LocateReply) Brief() *LocateReply {
 		short.Replicas = append(short.Replicas, &FoundReplica{
 			Pointer: r.Pointer.brief(BatchKind, r.Server), Server: r.Server.brief(NodeKind, nil), RttUs: r.RttUs, Doubted: r.Doubted,
 			Coord: r.Coord, Doors: r.Doors, Proof: r.Proof, Under: r.Under, LeftS: r.LeftS,
+			Name: r.Name, Generation: r.Generation, Counter: r.Counter,
 		})
 	}
 	for _, r := range m.Nearest {

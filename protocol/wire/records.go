@@ -225,9 +225,8 @@ func signedInLocateReply(m *Routed) ([]*SignedRecord, error) {
 	for _, r := range b.Replicas {
 		records = append(records, r.Pointer, r.Server)
 	}
-	if b.Testimony != nil {
-		records = append(records, b.Testimony)
-	}
+	records = append(records, b.Testimony)
+	records = slices.DeleteFunc(records, func(r *SignedRecord) bool { return r == nil })
 	return append(records, b.Nearest...), nil
 }
 

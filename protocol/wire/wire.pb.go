@@ -5178,7 +5178,13 @@ type Locate struct {
 	// With nearest: the salts, as bits, about whose keys the receiver is asked as a witness.
 	Salts uint32 `protobuf:"varint,15,opt,name=salts,proto3" json:"salts,omitempty"`
 	// With nearest: the packed fingerprints of the node records that the requester has.
-	Omit          []byte `protobuf:"bytes,16,opt,name=omit,proto3" json:"omit,omitempty"`
+	Omit []byte `protobuf:"bytes,16,opt,name=omit,proto3" json:"omit,omitempty"`
+	// The requester trusts the responder, which may vouch for live replicas; see FoundReplica.
+	Trusting bool `protobuf:"varint,17,opt,name=trusting,proto3" json:"trusting,omitempty"`
+	// With trusting: the requester expects to have the node records, so names suffice.
+	HasRecords bool `protobuf:"varint,18,opt,name=has_records,json=hasRecords,proto3" json:"has_records,omitempty"`
+	// With fresh: any node on the path whose copy of the list is current may answer for the root.
+	OrSuccessor   bool `protobuf:"varint,19,opt,name=or_successor,json=orSuccessor,proto3" json:"or_successor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5323,6 +5329,27 @@ func (x *Locate) GetOmit() []byte {
 		return x.Omit
 	}
 	return nil
+}
+
+func (x *Locate) GetTrusting() bool {
+	if x != nil {
+		return x.Trusting
+	}
+	return false
+}
+
+func (x *Locate) GetHasRecords() bool {
+	if x != nil {
+		return x.HasRecords
+	}
+	return false
+}
+
+func (x *Locate) GetOrSuccessor() bool {
+	if x != nil {
+		return x.OrSuccessor
+	}
+	return false
 }
 
 type LocateReply struct {
@@ -5610,9 +5637,11 @@ func (x *ConfirmedReplica) GetLeftS() uint32 {
 }
 
 type FoundReplica struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Pointer *SignedRecord          `protobuf:"bytes,1,opt,name=pointer,proto3" json:"pointer,omitempty"`
-	Server  *SignedRecord          `protobuf:"bytes,2,opt,name=server,proto3" json:"server,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Absent, like proof and under, if the sender vouches for the replica.
+	Pointer *SignedRecord `protobuf:"bytes,1,opt,name=pointer,proto3" json:"pointer,omitempty"`
+	// Absent if the sender vouches for the replica, and the request has has_records.
+	Server *SignedRecord `protobuf:"bytes,2,opt,name=server,proto3" json:"server,omitempty"`
 	// The sender's estimate of the round-trip time from the requester to the server.
 	RttUs uint64 `protobuf:"varint,3,opt,name=rtt_us,json=rttUs,proto3" json:"rtt_us,omitempty"`
 	// A node has reported the server dead.
@@ -5625,7 +5654,12 @@ type FoundReplica struct {
 	Proof []byte `protobuf:"bytes,12,opt,name=proof,proto3" json:"proof,omitempty"`
 	Under uint32 `protobuf:"varint,13,opt,name=under,proto3" json:"under,omitempty"`
 	// How long the sender would keep returning the server without a new lease token.
-	LeftS         uint32 `protobuf:"varint,14,opt,name=left_s,json=leftS,proto3" json:"left_s,omitempty"`
+	LeftS uint32 `protobuf:"varint,14,opt,name=left_s,json=leftS,proto3" json:"left_s,omitempty"`
+	// If the sender vouches for the replica: the name of the server's node record, and the generation
+	// and counter of its pointer.
+	Name          uint64 `protobuf:"fixed64,15,opt,name=name,proto3" json:"name,omitempty"`
+	Generation    uint64 `protobuf:"varint,16,opt,name=generation,proto3" json:"generation,omitempty"`
+	Counter       uint64 `protobuf:"varint,17,opt,name=counter,proto3" json:"counter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5719,6 +5753,27 @@ func (x *FoundReplica) GetUnder() uint32 {
 func (x *FoundReplica) GetLeftS() uint32 {
 	if x != nil {
 		return x.LeftS
+	}
+	return 0
+}
+
+func (x *FoundReplica) GetName() uint64 {
+	if x != nil {
+		return x.Name
+	}
+	return 0
+}
+
+func (x *FoundReplica) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *FoundReplica) GetCounter() uint64 {
+	if x != nil {
+		return x.Counter
 	}
 	return 0
 }
@@ -8367,7 +8422,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x05pulse\x18\a \x01(\v2\x17.tapestry.wire.v1.PulseR\x05pulse\"Z\n" +
 	"\fPublishReply\x12'\n" +
 	"\x0fheld_generation\x18\x01 \x01(\x04R\x0eheldGeneration\x12!\n" +
-	"\fheld_counter\x18\x02 \x01(\x04R\vheldCounter\"\xdc\x02\n" +
+	"\fheld_counter\x18\x02 \x01(\x04R\vheldCounter\"\xbc\x03\n" +
 	"\x06Locate\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\fR\x04guid\x12\x10\n" +
 	"\x03app\x18\x02 \x01(\tR\x03app\x12\x12\n" +
@@ -8385,7 +8440,11 @@ const file_wire_proto_rawDesc = "" +
 	"\x05after\x18\r \x01(\fR\x05after\x12\x14\n" +
 	"\x05known\x18\x0e \x01(\fR\x05known\x12\x14\n" +
 	"\x05salts\x18\x0f \x01(\rR\x05salts\x12\x12\n" +
-	"\x04omit\x18\x10 \x01(\fR\x04omit\"\xe5\x03\n" +
+	"\x04omit\x18\x10 \x01(\fR\x04omit\x12\x1a\n" +
+	"\btrusting\x18\x11 \x01(\bR\btrusting\x12\x1f\n" +
+	"\vhas_records\x18\x12 \x01(\bR\n" +
+	"hasRecords\x12!\n" +
+	"\for_successor\x18\x13 \x01(\bR\vorSuccessor\"\xe5\x03\n" +
 	"\vLocateReply\x12:\n" +
 	"\breplicas\x18\x01 \x03(\v2\x1e.tapestry.wire.v1.FoundReplicaR\breplicas\x12\x16\n" +
 	"\x06silent\x18\x02 \x01(\fR\x06silent\x12\x19\n" +
@@ -8409,7 +8468,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x15\n" +
 	"\x06rtt_us\x18\x02 \x01(\x04R\x05rttUs\x12\x18\n" +
 	"\adoubted\x18\x03 \x01(\bR\adoubted\x12\x15\n" +
-	"\x06left_s\x18\x04 \x01(\rR\x05leftS\"\xa0\x02\n" +
+	"\x06left_s\x18\x04 \x01(\rR\x05leftS\"\xee\x02\n" +
 	"\fFoundReplica\x128\n" +
 	"\apointer\x18\x01 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\apointer\x126\n" +
 	"\x06server\x18\x02 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06server\x12\x15\n" +
@@ -8420,7 +8479,12 @@ const file_wire_proto_rawDesc = "" +
 	"\x05doors\x18\v \x01(\fR\x05doors\x12\x14\n" +
 	"\x05proof\x18\f \x01(\fR\x05proof\x12\x14\n" +
 	"\x05under\x18\r \x01(\rR\x05under\x12\x15\n" +
-	"\x06left_s\x18\x0e \x01(\rR\x05leftS\"\xfc\x02\n" +
+	"\x06left_s\x18\x0e \x01(\rR\x05leftS\x12\x12\n" +
+	"\x04name\x18\x0f \x01(\x06R\x04name\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x10 \x01(\x04R\n" +
+	"generation\x12\x18\n" +
+	"\acounter\x18\x11 \x01(\x04R\acounter\"\xfc\x02\n" +
 	"\n" +
 	"AppMessage\x12\x10\n" +
 	"\x03app\x18\x01 \x01(\tR\x03app\x12\x12\n" +

@@ -140,8 +140,11 @@ func (f *finder) isExplainedBy(err error) bool {
 // offer yields the providers behind some servers, and returns false when the caller stops
 // iterating. It queries the servers concurrently, because several may be unresponsive.
 func (f *finder) offer(ctx context.Context, some []env.Replica) bool {
-	ctx, cancel := context.WithTimeout(ctx, hosted.QueryTimeout)
-	defer cancel()
+	if slices.ContainsFunc(some, func(r env.Replica) bool { return r.Guests || f.service.stores.MayHave(r, f.object.App) }) {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, hosted.QueryTimeout)
+		defer cancel()
+	}
 	queries := make([]query, len(some))
 	for i, r := range some {
 		queries[i] = f.start(ctx, r)
