@@ -58,6 +58,9 @@ var (
 // must be queried.
 func (c collector) addReplicas(e env.Env, a *lookup, m *wire.LocateReply, via []idspace.ID, direct bool) (empty, askRoot bool) {
 	live, excluded := len(m.Replicas), 0
+	if live > 0 && len(a.found) == 0 {
+		c.names.streak++ // A new record resets it.
+	}
 	for _, f := range m.Replicas {
 		switch err := c.addReplica(a, f, via, e.Now()); {
 		case errors.Is(err, errExcluded):

@@ -2,6 +2,7 @@ package locate_test
 
 import (
 	"fmt"
+	"hash/crc32"
 	"math"
 	"strings"
 	"testing"
@@ -30,16 +31,17 @@ const roots = envtest.Roots
 //	cancel CALL
 //	reply KEY by=NODE [over=NODE] [n=NUMBER] [found=SERVER~30ms/…] [refused=no-route]
 //	      [bad=network|object|record|withdrawn|many|proof|batched] [names=NODE+…] [unsure]
-//	      [confirmed=INDEX] [salts]
+//	      [confirmed=INDEX] [salts] [vouched|named]
 //	                              reply to the last request for KEY, or to request n
 //	lost KEY why=not-joined       the request could not be sent
 //	verdict NODE dead|unreachable|silent|rtt=20ms
 //	                              deliver a probe result; after a failure, the query to the node's
 //	                              ID is answered by another node, by the node itself, or not at all
 //	arrive LABEL KEY [limit=4] [spent=10ms] [here] [fresh] [message] [zone=eu [local]] [explain]
+//	       [or-successor] [trusting [has-records]]
 //	                              receive another node's lookup request
-//	hold|withdraw OBJECT SERVER=10ms … [doors=2]
-//	                              store pointers or tombstones
+//	hold|withdraw OBJECT SERVER=10ms … [doors=2] [heir]
+//	                              store pointers or tombstones; with heir, as a successor for salt 0
 //	hop KEY=NODE … | all=NODE     set next hops
 //	connected                     all nodes have open connections, so iterative queries are direct
 //	rtt NODE=10ms …               set link RTTs
@@ -290,6 +292,14 @@ func (s *harness) reply(d *datadriven.TestData) {
 		s.Env.ID(name) // register the name for the output
 		body.Nearest = append(body.Nearest, envtest.Node(name, 1))
 	}
+	for _, f := range body.Replicas {
+		if d.HasArg("vouched") || d.HasArg("named") {
+			f.Pointer, f.Name, f.Generation, f.Counter = nil, uint64(crc32.ChecksumIEEE(f.Server.Payload)), 1, 1
+		}
+		if d.HasArg("named") {
+			f.Server = nil
+		}
+	}
 	if index := envtest.Arg(d, "confirmed", ""); index != "" {
 		body.Confirmed = []*wire.ConfirmedReplica{{Index: uint32(s.Int(index))}}
 	}
@@ -359,6 +369,7 @@ func (s *harness) arrive(d *datadriven.TestData) {
 			Guid: guid[:], App: "app", Limit: uint32(s.Int(envtest.Arg(d, "limit", "4"))), Here: d.HasArg("here"),
 			Fresh: d.HasArg("fresh"), Cached: d.HasArg("message"), Zone: envtest.Arg(d, "zone", ""), Local: d.HasArg("local"),
 			Coord: s.links.place(from).Packed(), Nearest: uint32(s.Int(envtest.Arg(d, "nearest", "0"))),
+			OrSuccessor: d.HasArg("or-successor"), Trusting: d.HasArg("trusting"), HasRecords: d.HasArg("has-records"),
 		}),
 	}
 	if d.HasArg("garbage") {
@@ -373,7 +384,7 @@ func (s *harness) arrive(d *datadriven.TestData) {
 // hold stores pointers or tombstones with a lifetime of one minute.
 func (s *harness) hold(d *datadriven.TestData) {
 	for _, a := range d.CmdArgs[1:] {
-		if a.Key == "doors" || a.Key == "left" {
+		if a.Key == "doors" || a.Key == "left" || a.Key == "heir" {
 			continue
 		}
 		f := s.found(d.CmdArgs[0].Key, a.Key, 0, map[string]string{"withdraw": "withdrawn"}[d.Cmd])
@@ -390,7 +401,12 @@ func (s *harness) hold(d *datadriven.TestData) {
 		for range s.Int(envtest.Arg(d, "doors", "0")) {
 			server.Relays = append(server.Relays, make([]byte, 8)...)
 		}
+		kind := wire.Copy_COPY_PATH
+		if d.HasArg("heir") {
+			kind = wire.Copy_COPY_HEIR
+		}
 		s.store.Put(pointers.Deposit{
+			Copy:   kind,
 			Signed: f.Pointer, Record: rec, Slice: pointers.NewBatchSlice(f.Pointer, rec, nil), Server: server, From: server.ID, Roots: roots,
 			Latency: s.Duration(a.Vals[0]), TTLLeft: s.Duration(envtest.Arg(d, "left", "1m")), Deadline: s.Env.Now().Add(time.Minute),
 		}, s.Env.Now())

@@ -33,6 +33,7 @@
 //   - doubt.go: a node that may be cut off, or may lack pointers, does not say "absent".
 //   - pages.go: a lookup for all servers pages through the lists of the roots.
 //   - known.go: replies omit the records that the requester has already.
+//   - names.go: a trusted responder vouches for its pointers, and may only name their servers.
 //   - poll.go: a busy caller checks its list of servers with one root.
 //   - iterative.go: malicious nodes can drop or forge routed replies, so the nodes closest to a key
 //     are queried directly if no server is found (fallback.go), to check that this node's pointers

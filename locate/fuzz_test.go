@@ -34,9 +34,16 @@ func FuzzLocate(f *testing.F) {
 		wire.Pack(&wire.Locate{Guid: guid[:], App: "app", Known: make([]byte, 16)}), uint64(2),
 		wire.Pack(&wire.LocateReply{Confirmed: []*wire.ConfirmedReplica{{Index: 1, RttUs: 1 << 63, LeftS: 1 << 31}, {Doubted: true}}}),
 	)
+	f.Add(
+		wire.Pack(&wire.Locate{Guid: guid[:], App: "app", Fresh: true, Trusting: true, HasRecords: true, OrSuccessor: true}), uint64(4),
+		wire.Pack(&wire.LocateReply{Replicas: []*wire.FoundReplica{{Name: 1, Server: near.Server, Counter: 1 << 63}, {Name: 1}, {Name: 2}}}),
+	)
 	f.Fuzz(func(t *testing.T, request []byte, spent uint64, reply []byte) {
 		s := newHolder(t, holdings(int(spent%4))...)
 		s.reset(len(reply)%2 == 0)
+		if spent/4%2 == 1 {
+			s.place.farthest = time.Millisecond
+		}
 		s.directory.members = []idspace.ID{s.Env.Self, s.Env.ID("a"), s.Env.ID("b")}
 		s.l.OnLocate(s.Env, &env.LocateRequest{Call: 1, GUID: guid, App: "app"})
 		from := s.Env.ID("asker")

@@ -12,16 +12,17 @@ import (
 // A responder has verified its pointers. If the requester trusts it, it vouches for them, and sends
 // neither their records nor their proofs. What is left are the node records, which do not depend on
 // the object. A requester that keeps meeting the same servers asks for the names of those alone.
-// It must ask again if it lacks one, so it risks that only with a close root.
+// It must ask again if it lacks one, so the slower the replies are, the longer it waits with that.
 
 const (
 	// nameLife is how long a name stands for a record. The host, which dials the server, learns the
 	// addresses only from a record that arrives, and may forget them.
 	nameLife = 10 * time.Second
 	maxNames = 1024
-	// minStreak is the number of successive replies without a new record after which names suffice.
-	// At worst, one query in twelve is then repeated.
-	minStreak = 4
+	// Names suffice after minStreak successive lookups without a new record, and at least one per
+	// streakUnit of the reply time. At worst, one lookup in twelve then repeats its queries, and the
+	// mean delay from that is below streakUnit.
+	minStreak, streakUnit = 4, time.Millisecond
 )
 
 // names holds the node records of the servers for which responders have lately vouched.
@@ -38,12 +39,12 @@ type namedRecord struct {
 }
 
 // suffice reports whether the next reply will probably name only records that are here.
-func (ns *names) suffice(now mono.Time) bool {
+func (ns *names) suffice(replyTime time.Duration, now mono.Time) bool {
 	if now.Sub(ns.since) >= nameLife {
 		clear(ns.records)
 		ns.since, ns.streak = now, 0
 	}
-	return ns.streak >= minStreak
+	return ns.streak >= max(minStreak, int(replyTime/streakUnit))
 }
 
 // restore replaces the names in m with their records, and reports whether it has them all.
@@ -57,7 +58,6 @@ func (ns *names) restore(m *wire.LocateReply) bool {
 			return false
 		}
 	}
-	ns.streak += min(len(m.Replicas), 1)
 	return true
 }
 

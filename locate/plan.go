@@ -19,6 +19,9 @@ import (
 //   - A near node stores the pointers of the servers near it, in each of three RTT tiers. The site
 //     node is the one in the requester's site (docs/design/pointers.md#near-nodes).
 //
+// If members are trusted, the first holder on the way to a root may answer for it, on the
+// conditions under which its own lookups believe its list.
+//
 // The race follows if they are empty or late. So no lookup ends as "absent" or "unknown" on the
 // word of one node.
 

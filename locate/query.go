@@ -64,10 +64,9 @@ func (ls *lookups) openRootQuery(e env.Env, a *lookup, salt int) (env.Call, *wir
 	q := query{lookup: a, salt: salt}
 	setTimer(e, timerRetry, call, e.Now().Add(retryTimeout))
 	m := &wire.Locate{Salt: uint32(salt), Fresh: a.Fresh || at.rootOnly, All: a.Goal.IsPaged()}
-	if at.close {
-		m.HasRecords, m.OrSuccessor = ls.collector.names.suffice(e.Now()), m.Fresh
-		q.close, at.close = true, false
-	}
+	q.names = ls.cfg.Trusting && ls.collector.names.suffice(ls.times.all, e.Now())
+	m.HasRecords, m.OrSuccessor = q.names, at.orSuccessor
+	at.orSuccessor = false
 	if at.list.state == listRequested {
 		m.After = at.list.after[:]
 	} else { // Confirmations would lose the order of a page.

@@ -270,6 +270,12 @@ func (r *Router) describeBody(m *wire.Routed) string {
 		if b.Fresh {
 			s += " fresh"
 		}
+		if b.OrSuccessor {
+			s += " or-successor"
+		}
+		if b.HasRecords {
+			s += " has-records"
+		}
 		if b.Cached {
 			s += " message"
 		}
@@ -322,6 +328,10 @@ func (r *Router) describeReply(m *wire.Routed) string {
 		var s strings.Builder
 		s.WriteString("replicas")
 		for _, f := range b.Replicas {
+			if f.Pointer == nil {
+				fmt.Fprintf(&s, " vouched(%d.%d, record=%v)~%dus", f.Generation, f.Counter, f.Server != nil, f.RttUs)
+				continue
+			}
 			p, err := f.Pointer.Pointer()
 			if err != nil {
 				return err.Error()
