@@ -29,7 +29,7 @@ func trustedOverlay(t *testing.T, size int, zones ...string) (o *tapestrytest.Ov
 		members = append(members, o.Add(zones[i%len(zones)]))
 	}
 	client = o.Add(zones[0], tapestry.WithMode(tapestry.ModeClient))
-	time.Sleep(30 * time.Second)
+	time.Sleep(30 * time.Second) // bubble: that of the test
 	return o, members, client
 }
 
