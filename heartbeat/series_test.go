@@ -9,7 +9,7 @@ import (
 )
 
 // When its neighbors suspect it, a node concludes that it is slow and lengthens its own timeouts
-// (Lifeguard §IV-A). This includes the timeouts that routing uses.
+// (Lifeguard). This includes the timeouts that routing uses.
 func TestHealthScalesTimeouts(t *testing.T) {
 	w := newFixture()
 	other, third := w.addNeighbor("other"), w.addNeighbor("third")

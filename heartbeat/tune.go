@@ -10,7 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
-// The beacon period T adapts to the failure rate (MSPastry §4.1). A death is detected after T/2 on
+// The beacon period T adapts to the failure rate (MSPastry). A death is detected after T/2 on
 // average, so with a failure rate of µ per neighbor, a fraction p = µ·T/2 of the neighbors is dead
 // but undetected. Choosing T = 2·p/µ holds that fraction at p, which is Config.Stale.
 

@@ -114,8 +114,7 @@ func (w *fixture) perSecond(d time.Duration) float64 {
 	return float64(n) / d.Seconds()
 }
 
-// Without failures, the period grows to its maximum (MSPastry §4.1: "each node self-tunes its
-// probing period").
+// Without failures, the period grows to its maximum, as in MSPastry.
 func TestPeriodGrowsWithoutFailures(t *testing.T) {
 	w := newFixture()
 	w.addNeighbors(100)

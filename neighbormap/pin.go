@@ -7,7 +7,7 @@ import (
 )
 
 // Pin records that node id is joining the overlay, whether or not it is in the map yet. Other nodes
-// that join at the same time must be told about pinned nodes (Hildrum et al. §4, pinned pointers).
+// that join at the same time must be told about pinned nodes (Hildrum et al., pinned pointers).
 func (m *Map) Pin(id idspace.ID) {
 	if i, pinned := slices.BinarySearchFunc(m.pins, id, idspace.Compare); !pinned {
 		m.pins = slices.Insert(m.pins, i, id)

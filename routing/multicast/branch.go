@@ -114,7 +114,7 @@ func (s *multicastState) covers(level int) bool { return s.level <= level && lev
 
 // mustCopyTo reports whether this node must send a copy of s to the joining (pinned) node id. This
 // is needed if s announces another joining node, because nodes that join concurrently must learn of
-// each other (P2PSIM; Hildrum et al. §4.4).
+// each other (P2PSIM; Hildrum et al.).
 //
 // A member sends the copy only if id belongs in one of the routing table levels that s covers. If
 // every member sent a copy to every joining node, a burst of joins would flood the joining nodes.

@@ -1,5 +1,5 @@
 // Package multicast delivers a message to every node under an ID prefix, and counts the nodes
-// reached. This is JSAC's acknowledged multicast (§III-C; Hildrum et al. §4.1;
+// reached. This is JSAC's acknowledged multicast (§III-C; Hildrum et al.;
 // docs/protocol/membership.md §5.9). There are three kinds: an insertion, by which package
 // membership announces a joining node; an application's announcement; and an application's query,
 // whose replies are merged on the way back (query.go).
