@@ -83,6 +83,9 @@ const RouteToAllTimeout = fanout.MaxSendTime
 // The cost is one message per server. If the object has more servers than its roots store (about
 // 100; see [Limits]), the message is multicast to all nodes instead, and nodes that are not servers
 // ignore it.
+//
+// A server remembers 32,768 pairs of a sender and an object. Beyond that, it may drop the pairs
+// that have been idle for 13 minutes, and with them the count of their lost messages.
 func (n *Node) RouteToAll(ctx context.Context, g GUID, app AppID, payload []byte) (MulticastReport, error) {
 	const op = "route to all"
 	if err := overlay.CheckApp(op, keyOf(g, app)); err != nil {

@@ -21,6 +21,9 @@ import (
 // instances, that are not nodes themselves and submit signed records through [Node.PublishFor]. The
 // node accepts up to the given number of objects, at most a quarter of them from one guest. The
 // default is 0. It requires [WithDatastore].
+//
+// The node connects to each guest regularly, and lookups omit one that fails within about a minute.
+// A guest that it has never reached stays listed, because others may be able to reach it.
 func WithGuests(objects int) Option {
 	return func(s *settings) error {
 		if objects < 0 {

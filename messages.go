@@ -240,7 +240,8 @@ type StreamHandler interface {
 // A Message is the input to a [Handler].
 type Message struct {
 	// From is the sender. Unless this node trusts all members, it is verified or zero. It is zero if
-	// the sender has not proved itself, as a trusting one may not, and in most calls of Forward.
+	// the sender has not proved itself, as a trusting one may not, and in most calls of Forward. It is
+	// also zero in a Gather with MaxAge, and in a topic if the clocks differ by more than a minute.
 	From ID
 	// Authenticated means that this node has verified From.
 	Authenticated bool

@@ -48,6 +48,11 @@ const leaveTimeout = 2 * time.Second
 //
 // Announcements expire after 48 hours, unless [WithProvideTTL] sets another time. The caller keeps
 // ownership of h, and must close the Routing first.
+//
+// Bootstrap servers need not know each other. They meet through the first program that has both as
+// seeds, or dials both. A client introduces two only while it is attached to just one member. The
+// node remembers up to eight peers that the program has dialed, so it finds a bootstrap peer again
+// after that has restarted without any state.
 func NewRouting(h host.Host, opts ...Option) (*Routing, error) {
 	standalone := func(s *settings) error {
 		s.standalone, s.provideTTL = true, defaultProvideTTL

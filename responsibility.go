@@ -10,6 +10,15 @@ import "github.com/tapestry-dolr/tapestry/internal/p2p"
 // none. [Register.Lead] elects a single leader.
 //
 // A Responsibility comes from [Node.Responsibility], never changes, and is safe for concurrent use.
+//
+// To keep data on the nodes of its replica set:
+//   - Copy a new value to its replica set before you acknowledge it. Retry a send that fails,
+//     because a node that is still joining may refuse it.
+//   - When Changed fires, send each key to the nodes that are new in its set, or whose Generation
+//     differs. Those have restarted, and may have lost their data.
+//   - Delete your copy only when you are no longer in the set, and the others have it.
+//   - Before Shutdown, stop accepting writes, and send each key to a set that is larger by one. The
+//     extra node must keep its copy, although it is not in the set until the leaving node has gone.
 type Responsibility struct{ keys *p2p.Keys }
 
 // Responsibility returns the node's current responsibility for keys. Neither it nor the methods of

@@ -31,4 +31,19 @@
 //
 // GET /tapestry/v1/node names the node, so that others can join by it (Seeds). /healthz and /readyz
 // are health checks.
+//
+// The request limits work as follows:
+//   - A client may send a burst of four times its rate. Requests with the token have separate
+//     capacity.
+//   - An announcement (PUT below /routing/v1) waits up to 10 s for its turn, and can use only half
+//     of that burst, so that the rest remains for lookups.
+//   - A client that sends wrong tokens faster than that rate is briefly refused even with the right
+//     one.
+//   - Without the token, four batch lookups run at once, and each object counts as a request.
+//   - Requests with a body get half of the concurrent requests. Bodies over 64 KiB share 8 MiB.
+//
+// In a private overlay, /healthz and /readyz are exempt from the check of web pages and host names.
+//
+// A program lists the pages and names to allow in Config.Hosts, and sets Config.Private if only a
+// swarm key makes its overlay private.
 package delegated

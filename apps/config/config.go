@@ -5,6 +5,11 @@
 // TAPESTRY_MAX_LINKS in the environment. In the environment, lists are comma-separated and an empty
 // variable counts as unset. An unknown key is an error that names its source, except for a variable
 // that resembles no setting.
+//
+// Names are read as written, and numbers are decimal even with a leading zero. In a path, ~ is the
+// home of the daemon's user, and a relative path is tried in the working directory, and then beside
+// config.yaml. Text files are UTF-8, or UTF-16 with a byte-order mark, with any line endings.
+// Except in JSON, they may have quotes and # comments.
 package config
 
 import (

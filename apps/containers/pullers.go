@@ -4,6 +4,29 @@
 // Every operation starts from the configuration as it would be without the mirror, computes the
 // result in memory, and then writes the difference. Installing is therefore idempotent, and it can
 // be repeated or undone after an interruption. See docs/guides/images.md#container-runtimes.
+//
+// The original files are saved in tapestry-mirror-backup.json. Each runtime has restrictions:
+//   - containerd needs one directory in config_path, and no registry.mirrors. A hosts.toml must
+//     have no inline table of hosts, and before containerd 2.0 no IPv6 address. If it has TLS
+//     settings or uses plain HTTP, the daemon needs the same settings. ctr uses the mirror only
+//     with --hosts-dir.
+//   - In k3s and RKE2, a registry with rewrite rules or a hand-written directory in certs.d is not
+//     mirrored.
+//   - In Podman, a registry on another port of a mirrored host must be named as HOST:PORT too, or
+//     its pulls fail with "invalid reference format". A registry's settings are copied, so changes
+//     to the originals have no effect until the next install. A user's own registries.conf bypasses
+//     the mirror. A registry that is blocked, or configured in a file that sorts after the
+//     mirror's, is not mirrored.
+//   - Podman needs no --upstream: it tries each of its existing mirrors through this one, and then
+//     directly. With --mirror-origin, they must be listed there.
+//   - Rootless Docker, Docker Desktop and the snap are not configured, and Docker cannot have
+//     mirrors in both its flags and its file.
+//   - --upstream does not cover an entry _default or "*", which must be copied for each registry.
+//
+// The edited files are containerd's hosts.toml under config_path, including _default;
+// registries.yaml in /etc/rancher/k3s or rke2;
+// /etc/containers/registries.conf.d/50-tapestry-mirror.conf for Podman; and registry-mirrors in
+// /etc/docker/daemon.json.
 package containers
 
 import (

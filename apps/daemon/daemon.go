@@ -1,6 +1,18 @@
 // Package daemon runs an overlay node as a long-lived process. It keeps the node's key and
 // datastore in a state directory, publishes and serves files, and implements the control API
 // through which the tapestry command operates the node.
+//
+// A host that has failed stays in the status until it returns, for at most a day. The daemon checks
+// its clock and ports about every 15 minutes, and immediately for doctor.
+//
+// A graceful stop first waits for --leave-delay, which running pulls from the mirror extend to at
+// most --leave-timeout. The daemon then finishes its transfers, gives HTTP requests 2 s, withdraws
+// its objects, and hands over what it stores for others, again within --leave-timeout. With the
+// defaults, that takes at most 22 s, or 24 s with tracing. If a disk hangs, the daemon then exits
+// with 1, and what it has acknowledged is saved.
+//
+// The status lists 256 failed hosts. They are checked again within five minutes, or at 20 s per
+// host if there are more than 15.
 package daemon
 
 import (

@@ -1,6 +1,25 @@
 // Package tunnel connects TCP programs to the services of package service. Expose makes a TCP
 // server a backend of this node's replica, and Connect makes a service reachable at a local port.
 // Configure does both for the daemon's settings, and runs a proxy that reaches services by name.
+//
+// Users meet these special cases:
+//   - The --peer of a running connect applies to the proxy and to other commands only if the
+//     settings list no replica. A reload resets the connections to replicas that are no longer
+//     listed.
+//   - With an allow file or a swarm key, busy connections stay on a shared transport, which is
+//     slower.
+//   - A forwarding loop is detected only if it leads through the daemon's own connect ports.
+//   - The HTTP proxy sets Host from the URL, and adds Cache-Control: no-cache beside Pragma:
+//     no-cache. SOCKS and CONNECT change nothing.
+//   - A killed daemon resets its connections, so a truncated stream never ends like a complete one.
+//
+// The proxy and --stdio take their default options from the daemon's other entries for that
+// service.
+//
+// In the metrics, each plain HTTP request of the proxy counts as a connection.
+//
+// A caller that is not allowed sees a reset connection, "access denied", or status 403 from the
+// proxy. In a PROXY header, the address is 0.0.0.0 for relayed and local callers.
 package tunnel
 
 import (

@@ -13,4 +13,13 @@
 //
 // Invariants: the same Config gives the same trace hash on every computer. The oracles and the
 // evaluation of results do not affect the run.
+//
+// Nodes join in groups and settle for 40 s, unless the overlay starts converged, as it does with
+// malicious nodes. If there are more nodes than hosts in the latency data, several share a host,
+// each with its own access delay. Nodes run the same dial scheduler as libp2p hosts. Opening a
+// connection takes two round trips, or 1.3 to 5 s if it fails. Idle connections close after 30 s.
+// Uplinks queue 2 s of frames. On a stream, a lost packet arrives at least 200 ms late, and delays
+// those behind it.
+//
+// Unlike the daemon's transport, simulated nodes do not delay acknowledgements.
 package sim

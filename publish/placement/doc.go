@@ -60,4 +60,14 @@
 //
 // Package publish passes in the pointers of routed requests, and package node all other input. The
 // Placer is the only writer of pointers.Store.
+//
+// The life cycle of a pointer:
+//   - Besides the path, the root's two successors, the server's backups and some near nodes hold
+//     copies.
+//   - When the next hop changes, the new one gets the pointer, and the old one deletes it later.
+//   - The neighbors of a failed server hide its pointers until its next lease token, and notify the
+//     downstream holders, which rank it last.
+//   - A withdrawal turns it into a tombstone. Only a higher sequence number replaces either.
+//   - It is deleted when the lease or the record expires. A signature is valid for an hour, and
+//     renewed every half hour.
 package placement

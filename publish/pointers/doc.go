@@ -56,4 +56,8 @@
 //   - each served object is in exactly one batch, and no scheduled batch is empty.
 //
 // Only package placement modifies a Store, and only package publish modifies Served.
+//
+// Runs have terms of their own. An offer is a range of a run that a neighbor should hold. That
+// neighbor records it as a source, and the slice is its objects. A segment is the server's list of
+// a run's objects, with those that it has removed since.
 package pointers

@@ -23,6 +23,10 @@ const (
 var invitation = regexp.MustCompile(`tapestry1[a-z2-7]{40}`)
 
 // A Screen recognizes the entries that probably hold secrets, and are shared only on request.
+//
+// Including a directory includes all that it holds, but --include . permits only the shared
+// directory itself. The rules also apply to the path that the user names, to a named file's
+// directory, and to the target of a named link.
 type Screen struct {
 	// IsServed, if not nil, reports whether a file is published and unchanged. Such a file is not
 	// searched for a token, so that sharing a folder again need not read all its small files.

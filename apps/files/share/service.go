@@ -1,5 +1,22 @@
 // Package share publishes, serves and downloads the files and folders of a daemon. It implements
 // that part of the control API on top of a node. store.go describes what is persisted, and where.
+//
+// The copy of a single file gets no permission that a published directory around its source denies,
+// and is private if no server reports its mode.
+//
+// Commands print and accept file names that are not UTF-8 as URLs, such as file:///srv/caf%E9. JSON
+// output then has the key url instead of path.
+//
+// Users meet these special cases:
+//   - A running download of a version that is replaced misses only the files that were changed,
+//     deleted or excluded.
+//   - publish follows a link that the user names, but skips special files. get --share does not
+//     look for secrets.
+//   - get learns the exclusions of shares only from the daemon that it uses, and not from others on
+//     the host.
+//   - On Windows, share misses an edit that preserves a file's index, size and modification time.
+//
+// share and publish also work before the daemon has joined, and take effect when it has.
 package share
 
 import (

@@ -39,6 +39,9 @@ const (
 // A watcher keeps the published objects in line with the files on disk. An object that no file can
 // serve is suspended: the node withdraws it, but its files stay in the index and the store, so that
 // it is published again when one of them is back.
+//
+// A file is checked whenever it is requested, and all files once a minute, or less often if there
+// are over 12,000. Only those whose time or inode has changed are hashed.
 type watcher struct {
 	suspects worklist    // objects to check soon
 	reported worklist    // objects to hash again; see recheck

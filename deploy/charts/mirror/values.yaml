@@ -7,6 +7,7 @@ imagePullSecrets: []
 
 # The name of a Secret with the overlay's secret under the key "secret". If empty, the chart generates
 # one. Required with Argo CD and helm template, which would generate a new one each time.
+# "openssl rand -hex 32" prints a suitable secret.
 existingSecret: ""
 # The name of a Secret with a token from tapestry invite --stateless under the key "token". The pods then join
 # that token's overlay, and existingSecret is ignored. A locked overlay requires it.
@@ -57,18 +58,23 @@ zone: ""
 
 containerd:
   # Configure containerd to use the mirror. If false, the chart does not touch its configuration.
+  # Use that if containerd is managed by other means, as on Talos, and add the mirror http://127.0.0.1:5050 yourself.
   install: true
-  # containerd's root and configuration directories on the nodes.
+  # containerd's root and configuration directories on the nodes. For k3s, and likewise for RKE2, they are
+  # /var/lib/rancher/k3s/agent/containerd and /var/lib/rancher/k3s/agent/etc/containerd.
   root: /var/lib/containerd
   settings: /etc/containerd
   # The value of containerd's config_path. Required if it names a directory outside settings. If it is
-  # set, the chart trusts it, and does not read containerd's configuration.
+  # set, the chart trusts it, and does not read containerd's configuration. containerd 2.1 and later
+  # ignore a config_path with several directories, although the pod becomes ready. Reduce it to one, or
+  # set use_local_image_pull. Set this value for any other config_path than /etc/containerd/certs.d, as on EKS.
   hostsDir: ""
   # More flags for tapestry mirror install, such as --force.
   installArgs: []
 
 # The Service RELEASE-local, through which pods reach the mirror on their node, for example for models.
 # The mirror then listens on all addresses of the nodes, for everybody who can reach them.
+# Downloads of models fail while the mirror restarts.
 service:
   enabled: false
 # More names that clients may use for the mirror. The Service's names need not be listed.

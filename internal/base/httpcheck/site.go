@@ -51,6 +51,9 @@ func (h Hosts) Accepts(host string) bool {
 
 // Guard wraps next. While private returns true, it refuses the requests of web pages, except those
 // on loopback or on a host in h.
+//
+// Outside loopback and HTTPS, browsers do not mark embedded images and scripts, so a page that
+// knows the URL of a store's file can embed it.
 func (h Hosts) Guard(next http.Handler, private func() bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if private() {

@@ -16,4 +16,20 @@
 //
 // Invariants: a change of a set is persisted before it has any effect. An object is withdrawn only
 // when neither a store, the journal nor a guest has it.
+//
+// The default health check makes two requests. The first is for a hash of 64 zeros, and any status
+// below 500 passes. The second is a HEAD for up to eight announced objects, until one succeeds.
+// This detects an unmounted disk or a wrong permission, but tolerates a few evicted files. A
+// redirect, or the server's page for missing files, is not a success. A store of hashes whose check
+// has never found an object stays listed, because it may require credentials, and so does a store
+// that only ever redirects. The status warns of both.
+//
+// Before a redirect, the store's daemon sends HEAD for the requested file, and caches the result
+// for two seconds. The client goes elsewhere if the file is missing or refused; 401, 429 and 503 do
+// not count, and until the store has served an object, only 404 and 410 do. The daemon waits at
+// most 250 ms, and not at all for a slow store or one with its own check.
+//
+// A path in a URL is percent-decoded once, and + stays a plus. Case matters, and empty segments and
+// "." are dropped. A list skips a path that has a control character, is not UTF-8, exceeds 1,024
+// bytes or contains " ./", and counts it as skipped.
 package stores

@@ -12,6 +12,11 @@
 //   - saved_neighbors.go, surroundings.go: the way back after a restart.
 //
 // It has no retry loop or backoff of its own.
+//
+// At its start, a daemon tries its seeds and its former neighbors together. If none admits it, it
+// starts a new overlay if it has no seeds, or if another daemon that reaches no member is waiting
+// to join through it. It also does so if it is one of its own seeds, and the hosts of all others
+// refuse a TCP connection. An unresponsive host or name server is not a refusal.
 package rejoin
 
 import (

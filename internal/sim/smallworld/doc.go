@@ -13,4 +13,8 @@
 // send messages only in response to inputs.
 //
 // Invariant: the same Plan and Bounds give the same Result.
+//
+// This command runs a long search, at about 1,400 states a second:
+//
+//	go test ./internal/sim/smallworld -states 1000000 -salts 5 -v -timeout 0
 package smallworld

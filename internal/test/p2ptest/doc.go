@@ -11,4 +11,11 @@
 // similar and not identical.
 //
 // Only tests may import it.
+//
+// The default is in memory because real QUIC and TLS take several times the CPU time. The
+// conformance tests show that both behave alike. Packet loss and bandwidth limits imply
+// Config.QUIC.
+//
+// Tests with hosts run on at least two threads. Only the race detector gets one for bubbles,
+// because it crashes otherwise (.ci/long).
 package p2ptest

@@ -5,6 +5,10 @@
 // run: a whole test in a file with the build tag "long", a single assertion behind Long.
 //
 //	TAPESTRY_LONG_TESTS=1 go test -tags long -timeout 0 ./internal/sim/...
+//
+// A comparison with few seeds is flaky with its real bound, and proves nothing with a loose one.
+// With this rule, a failure of the default run is always a bug, but only the long run finds a
+// regression in stretch or traffic.
 package sizetest
 
 import (

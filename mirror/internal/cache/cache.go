@@ -1,5 +1,10 @@
 // Package cache stores the mirror's blobs and exchanges them with peers. It knows nothing of
 // registries, hubs or credentials: the caller authorizes each request and supplies an Origin.
+//
+// Data from peers is verified in chunks, and a peer that sends corrupt data is avoided for an hour.
+// A download leaves a slow source after about a second, and resumes after an interruption, even
+// after a restart. A cached file is hashed at its first use after a restart or a change, after
+// seven days, and when a client seems to retry a download.
 package cache
 
 import (

@@ -6,6 +6,29 @@
 // conditional GET (check.go) and stores the response (receive.go), and the others use its result
 // (serve.go). What cannot be cached passes through (relay.go). If the origin fails, a stored
 // response may stand in (outage.go). A password goes only to its origin (password.go).
+//
+// Each query string and each variant under Vary counts as another file. Responses are treated by
+// kind:
+//   - One with over 256 KiB and a strong validator is shared with clients and hosts while it
+//     arrives. If the downloading host fails, another continues.
+//   - One that is smaller, has no length or a weak ETag, or is fresh without a validator, is shared
+//     once it is complete. Other clients wait up to 5 s for it.
+//   - One that is not fresh and has no validator, or answers a HEAD for an uncached file, is stored
+//     only for outages.
+//   - One that has no-store or private, or sets a cookie without public, a lifetime or a validator,
+//     passes through. So does the response to another method, or to a byte range of an uncached
+//     file.
+//   - The response to a request with credentials is reused only for the same headers, unless it is
+//     public and the origin confirms its ETag. Anonymous clients get no cookie with a cacheable
+//     file or index. Each client gets its own refusal, such as 404 or 429, from the origin.
+//   - A redirect to another host is followed without credentials, and to a private address only if
+//     that host is listed. Other redirects go to the client, which bypasses the mirror if their
+//     target is not listed, or if it has a token.
+//   - Browsers get every page in a sandbox. Their cookies, and WebSockets, do not pass through.
+//
+// During the first download of a file by URL, all hosts read from the one that downloads it, so its
+// uplink limits them. That download resumes only from the same server of the origin. If an origin
+// refuses HEAD, or takes over a second for it, a host also asks its peers before it checks a file.
 package urlcache
 
 import (
