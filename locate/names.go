@@ -86,8 +86,14 @@ func (o *offer) vouch(m *wire.Locate, now mono.Time) *wire.FoundReplica {
 	}
 	f, sequence := o.summary(now), o.Sequence()
 	f.Name, f.Generation, f.Counter = fingerprint(0, o.Server.ID, pointers.Sequence{}, node.Stamp())|1, sequence.Generation, sequence.Counter
-	if m.HasRecords {
-		f.Server = nil
-	}
 	return f
+}
+
+// omitNamed removes from a finished reply the node records that have names.
+func omitNamed(m *wire.LocateReply) {
+	for _, f := range m.Replicas {
+		if f.Name != 0 {
+			f.Server = nil
+		}
+	}
 }

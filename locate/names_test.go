@@ -7,8 +7,11 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+	"github.com/tapestry-dolr/tapestry/leafset"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
+	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
+	"github.com/tapestry-dolr/tapestry/surrogate/absence"
 )
 
 // TestNamesChangeNoResult runs each random series of lookups twice. The model is an overlay of
@@ -65,4 +68,22 @@ func randomLookups(t *testing.T, seed uint64, edit func(*wire.Locate)) (results 
 		}
 	}
 	return b.String(), queries
+}
+
+// A root that is cut off marks the servers whose withdrawals it may have missed, in any encoding.
+func TestNamedServersBeyondPartitionAreDoubted(t *testing.T) {
+	root := newHolder(t, holdings(2)...)
+	near := root.Env.ID("s0")
+	root.links.rtts[near] = time.Millisecond
+	root.place.tables.Leaves = leafset.New(root.Env.Self, 8)
+	root.l.Absence = absence.New(absence.Config{Space: idspace.Hex, Self: root.Env.Self, Saved: []idspace.ID{root.Env.ID("s1")}})
+	for _, named := range []bool{false, true} {
+		reply := root.replyAsRoot(firstQuery(t), func(m *wire.Locate) { m.Fresh, m.Trusting, m.HasRecords = true, true, named })
+		if !absence.Doubt(reply.Doubt).IsPartition() || len(reply.Replicas) != 2 {
+			t.Fatalf("named=%v: %v, want two servers and the doubt of a partition", named, reply)
+		}
+		if reply.Replicas[0].Doubted == reply.Replicas[1].Doubted || (reply.Replicas[0].Server == nil) != named {
+			t.Errorf("named=%v: %v, want one doubted server", named, reply)
+		}
+	}
 }
