@@ -63,6 +63,7 @@ func (n *Node) Routing() *Routing { return &Routing{node: n} }
 //
 // The node withdraws expired content within about a minute. With a datastore, deadlines survive
 // restarts, and time passes while the node is stopped. Starting without the option discards them.
+// If the clock jumps ahead by ttl, all announcements end until they are repeated.
 //
 // Objects of [Node.PublishObject], [Node.PublishObjects] and [Routing.StartProviding] never expire,
 // even if Provide announces them too. Whatever was persisted without the option gets a deadline

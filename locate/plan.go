@@ -78,7 +78,8 @@ type plan struct {
 // takesAny reports whether the caller stops at the first few servers that it gets.
 func takesAny(r *env.LocateRequest) bool { return r.Goal == env.GoalFirst || r.Enough > 0 }
 
-// needsAllRoots reports whether only the race can satisfy a request.
+// needsAllRoots reports whether only the race can satisfy a request. That includes a list for a
+// zone or with excluded servers.
 func needsAllRoots(r *env.LocateRequest) bool {
 	if r.Fresh || r.Explain {
 		return true
@@ -86,6 +87,8 @@ func needsAllRoots(r *env.LocateRequest) bool {
 	return !takesAny(r) && ((r.Goal.IsList() && !r.Goal.IsHedged()) || r.Zone != "" || len(r.Without) > 0)
 }
 
+// plan returns the first step of the lookup. The zero plan is the race, which planner.observe also
+// brings about while the leaf set is changing.
 func (s *surroundings) plan() plan {
 	switch {
 	case needsAllRoots(s.request):

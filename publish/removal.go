@@ -26,6 +26,9 @@ type removals struct {
 // A removal is a withdrawal that only takes objects out of their runs. It succeeds when all holders
 // have confirmed that. Otherwise it falls back to tombstones, for which a quorum of roots is enough
 // (docs/design/pointers.md#removals).
+//
+// Receipts confirm only the newest version of an offer. Overlapping calls that change one run
+// faster than a round trip therefore time out into tombstones.
 type removal struct {
 	withdrawal
 	segments   []*pointers.Segment // pinned, until their holders have confirmed

@@ -88,7 +88,9 @@ func (q *probeQueue) hubRef(e env.Env) []byte {
 	return nil
 }
 
-// onHubNamed tries the hub of a ring neighbor, if this node has none.
+// onHubNamed tries the hub of a ring neighbor, if this node has none. A node with too many links to
+// depend on a hub declines. For unreachableTTL, its multicasts then count as failed each node that
+// it has found dead, and whose slot is empty.
 func (q *probeQueue) onHubNamed(e env.Env, from idspace.ID, packed []byte) {
 	if len(packed) == 0 || !q.tables.Leaves.Has(from) {
 		return

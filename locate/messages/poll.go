@@ -15,6 +15,9 @@ import (
 // A sender with a long deadline polls the node that handles its message
 // (docs/design/messages.md#long-calls). The polls tell the sender when that node has died or
 // restarted, and tell that node that the sender still waits.
+//
+// A partition that outlasts maxMisses polls ends the call as maybe delivered, although the handler
+// may still finish. A lost reply is not sent again, so its call ends two minutes later.
 
 const (
 	// pollApp is the reserved application of polls.

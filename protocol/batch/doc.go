@@ -29,7 +29,8 @@
 //
 // Merkle trees usually branch by position. A trie is used here because its shape follows from the
 // keys alone, so lists need not encode positions. Each salt has its own trie because the keys of
-// different salts are routed along different paths.
+// different salts are routed along different paths. No node checks that the tries have the same
+// objects, because a difference harms only the server that has signed them.
 //
 // Invariants:
 //   - every Part proves its objects;

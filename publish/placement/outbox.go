@@ -67,6 +67,9 @@ func (ob *outbox) enqueue(l pointers.Placement) {
 // copies, which are not urgent. The delay lets objects that are published together share a message.
 // It also avoids sending a copy whose destination changes meanwhile, which is common while the
 // routing tables fill.
+//
+// Among trusted members, a close successor gets the copy of a further server without the delay,
+// because lookups believe its list.
 func (ob *outbox) enqueueLater(e env.Env, l pointers.Placement) {
 	b := l.CurrentBranch()
 	if b == nil || !b.Out {

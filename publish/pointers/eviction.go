@@ -21,6 +21,8 @@ import (
 //
 // To resist flooding, a neighbor's new pointer can evict only pointers from the same neighbor, or
 // from neighbors that have sent more pointers for the object than it has.
+//
+// Nothing is evicted from a run for this limit, which only shortens the replies.
 
 // candidate is a pointer that is considered for eviction. A nil Pointer stands for the new deposit.
 type candidate struct {

@@ -12,6 +12,9 @@ import (
 
 // Exclusions are the paths of a target that a restore neither writes nor deletes. A directory
 // stands for all that it holds. The zero value excludes nothing.
+//
+// A directory that the version lacks stays if it holds an excluded path, and is a conflict if the
+// version has a file or link in its place. A target that holds an excluded path keeps its own mode.
 type Exclusions struct {
 	exact  []exclusion
 	folded []exclusion // the same, for a file system that ignores case
@@ -45,6 +48,9 @@ type Share struct {
 
 // AddShared excludes from target what s leaves out, also behind the links that s follows. It does
 // nothing unless one contains the other, or if s leaves out the target.
+//
+// A restore of the shared version keeps the followed links. Any other version needs Delete or
+// Force, which replace them with copies.
 func (x *Exclusions) AddShared(target string, s Share) error {
 	patterns, err := ParsePatterns(s.Exclude)
 	if err != nil || len(s.Exclude)+len(s.Omitted) == 0 {

@@ -21,7 +21,9 @@ type Scanner struct {
 	// Screen, if not nil, finds the sensitive entries, except in those that Include matches.
 	Screen  *Screen
 	Include []string // like Exclude; "." is only the top itself
-	// FollowLinks replaces the symbolic links that leave the tree with their targets.
+	// FollowLinks replaces the symbolic links that leave the tree with their targets. It follows no
+	// link into an excluded path, or into a directory that SkipDir rejects. Screen judges an entry
+	// by its own path and by that of its target.
 	FollowLinks bool
 	// SkipDir, if not nil, returns a reason to leave out a directory and its content, or "". The
 	// path has no symbolic links.

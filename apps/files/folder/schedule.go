@@ -65,7 +65,8 @@ func enclosing[V any](byPath map[string]V, p string) (none V) {
 }
 
 // orderSwaps puts a link after the swaps that its new target depends on, and before those that its
-// old target depends on. Otherwise links come last.
+// old target depends on. Otherwise links come last. Links that depend on each other in a cycle have
+// no safe order, and may dangle for a moment.
 func orderSwaps(swaps map[string]*swap, oldLink, newLink func(string) string) (ordered []*swap) {
 	all := slices.SortedFunc(maps.Values(swaps), func(a, b *swap) int {
 		return cmp.Or(slices.Index(creationOrder, a.kind)-slices.Index(creationOrder, b.kind), comparePaths(a.old.path, b.old.path))

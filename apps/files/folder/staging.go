@@ -205,7 +205,8 @@ func (a *stagingArea) open(b *blob, i int) (*os.File, error) {
 	return f, nil
 }
 
-// sync flushes the files that this update has written.
+// sync flushes the files that this update has written. Other restores do not sync small files,
+// because the next one reads all files, and so finds what a power failure has damaged.
 func (a *stagingArea) sync() error {
 	var staged []string
 	for s := range a.plan.steps() {

@@ -127,7 +127,8 @@ func (s *stampSet) identify(o *occupant, e *Entry) error {
 	return err
 }
 
-// stampWritten adds the stamp of an entry that has just been put in place.
+// stampWritten adds the stamp of an entry that has just been put in place. The stamp misses an edit
+// of the same size within that tick of the clock, which only Options.Checksum finds.
 func (s *stampSet) stampWritten(e *Entry) {
 	if o, err := s.tree.examine(e.Path); err == nil && e.Kind == File {
 		s.addWritten(o, e)

@@ -106,6 +106,9 @@ func (d *detector) needsProbe(s scope) bool {
 
 // noteUntestable records that none of the given peers tests this host. That matters if one is on
 // the Internet. A program's verdict may be forced, so there the peer must also see a NAT.
+//
+// The host's AutoNAT client then decides. That asks non-members too, so one that lies can make this
+// node a client until a test succeeds.
 func (d *detector) noteUntestable(peers []peer.ID) {
 	public := filter(peers, d.atPublicAddr)
 	if (len(public) > 0 && d.isDedicated()) || slices.ContainsFunc(public, d.seesTranslation) {

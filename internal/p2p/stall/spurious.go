@@ -26,7 +26,8 @@ const (
 // That happens when the RTT rises suddenly, as it does when a queue fills. quic-go forgets a packet
 // at its probe timeout (PTO), so the late acknowledgement yields no RTT sample. Each end also
 // acknowledges the other's retransmissions, and the responses to those packets reset the PTO's
-// backoff. The loop lasts until one end measures the RTT.
+// backoff. The loop lasts until one end measures the RTT. The remedy is here because a library
+// cannot patch a module of its users.
 //
 // The cause is in sentPacketHandler.ReceivedAck of quic-go v0.64, which resets ptoCount even if no
 // newly acknowledged packet was ack-eliciting. TestWorkaroundIsStillNeeded tells when that changes.

@@ -22,6 +22,9 @@ type principalKey struct {
 var KDFIterations = 50_000
 
 // principal returns the principal that the origin sees in a request with credential c.
+//
+// No request goes without a client certificate, so nothing shows that its origin refuses others.
+// During an outage, that principal relies on its grants alone.
 func (g *Gate) principal(a Access, c origin.Credential) provenance.Principal {
 	switch {
 	case a.Secret != "":

@@ -13,7 +13,8 @@ import (
 )
 
 // loopbackNames is the names that were last dialed on the loopback interface. They are persisted,
-// because the content of their servers stays in the cache.
+// because the content of their servers stays in the cache. A name is dropped when a dial finds it
+// at another address.
 type loopbackNames struct {
 	names lru.Cache[string, struct{}]
 	file  string // one name per line; may be empty

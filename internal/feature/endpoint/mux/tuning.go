@@ -111,6 +111,9 @@ func (c *Conn) measureLoad(n int) {
 
 // assignLane moves a heavy connection off the main path. The server ignores what the connection
 // sends there after the attach has arrived, and reports how far it has got.
+//
+// Without a TCP path, as between two NATs, the lane is a stream, which still shares QUIC's
+// congestion window.
 func (s *Session) assignLane(c *Conn) {
 	if s.cfg.Dialer == nil || c.path != s.main || !c.accepted || c.load.dialing || s.main.Kind == Relayed {
 		return
