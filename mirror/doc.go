@@ -30,8 +30,9 @@
 //     but does not use the client certificates there.
 //   - A file needs disk space for two copies, because the client writes one too. Free space is
 //     measured only on Linux, Windows, macOS and FreeBSD.
-//   - The cache deletes its copy of a file that is also in a shared directory, and restores it if
-//     containerd discards that file within an hour.
+//   - The cache deletes its copy of a file that is also in a shared directory, unless the file is
+//     pinned or the mirror is offline. It restores the copy if containerd discards that file within
+//     an hour.
 //   - Byte ranges pass through uncached and unverified, unless they add up to an eighth of the
 //     file. Manifests in the obsolete schema 1 are not cached, and neither is content that cannot
 //     be verified, such as a layer with a SHA-512 digest.

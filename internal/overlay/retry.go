@@ -55,7 +55,7 @@ func (r *Retrier) Failures() uint64 { return r.failures.Load() }
 
 // Do runs call, and repeats it: while the node is busy until ctx is done, and after an
 // indeterminate result up to maxRetries times. It waits for a busy peer until ctx's deadline or, if
-// there is none, for DefaultTimeout.
+// there is none, for DefaultTimeout, because a peer could claim to be busy forever.
 func (r *Retrier) Do(ctx context.Context, call func() error) error {
 	return r.run(ctx, func(func()) error { return call() })
 }
