@@ -53,7 +53,8 @@ type Config struct {
 	// PrivateOrigins lists hosts, in the form of Origins, that get the password of a request by URL
 	// although they do not ask for it with the status 401, or another origin has accepted it.
 	PrivateOrigins []string
-	// Hub is the URL of the model hub. A password in it is used like those in CredentialsFile.
+	// Hub is the URL of the model hub. A password in it is used like those in CredentialsFile. The
+	// files that are downloaded with it still count as private.
 	Hub string
 	// Shared lists read-only directories of other programs whose files are served too. The files are
 	// named by their SHA-256, as in containerd's content store. The cache directory of the Hugging

@@ -165,7 +165,8 @@ const (
 )
 
 // sample has the origin prove that it has a copy's bytes, by sending those at a secret offset. The
-// offset is the same each time, so that retrying does not help.
+// offset is the same each time, so that retrying does not help. A file that is no larger than a
+// sample comes from the origin once instead.
 func (r *request) sample(ctx context.Context, consent *Consent, c candidate) bool {
 	if c.Size <= sampleSize || c.Partial {
 		return false
