@@ -87,8 +87,8 @@ func needsAllRoots(r *env.LocateRequest) bool {
 	return !takesAny(r) && ((r.Goal.IsList() && !r.Goal.IsHedged()) || r.Zone != "" || len(r.Without) > 0)
 }
 
-// plan returns the first step of the lookup. The zero plan is the race, which planner.observe also
-// brings about while the leaf set is changing.
+// plan returns the first step of the lookup. The zero plan is the race. While the leaf set is
+// changing, the surroundings are unsettled and have no holder, so no other node is asked first.
 func (s *surroundings) plan() plan {
 	switch {
 	case needsAllRoots(s.request):

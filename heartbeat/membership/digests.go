@@ -100,7 +100,7 @@ type outgoingList struct {
 
 // fullListOdds sets how often this node requests a peer's full list although it already has the
 // list: in one of every fullListOdds table exchanges, on average. Nodes that were of no use when
-// the list first arrived may be useful now.
+// the list first arrived may be useful now. A collision of digests therefore only delays an update.
 const fullListOdds = 16
 
 // abridge saves bandwidth by emptying the node list l if the receiver already has it. It returns
