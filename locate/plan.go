@@ -88,7 +88,7 @@ func needsAllRoots(r *env.LocateRequest) bool {
 }
 
 // plan returns the first step of the lookup. The zero plan is the race. While the leaf set is
-// changing, the surroundings are unsettled and have no holder, so no other node is asked first.
+// changing, the surroundings are unsettled and have no holder, so the race does not wait for one.
 func (s *surroundings) plan() plan {
 	switch {
 	case needsAllRoots(s.request):
