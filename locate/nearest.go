@@ -33,7 +33,7 @@ func (p *prober) mayPutOff(a *lookup, r *replica, now mono.Time) bool {
 	return a.Goal == env.GoalNearest && !r.isNeighbor && p.trustsEstimate(r) && slices.ContainsFunc(a.found, func(o *replica) bool {
 		promising := o.Measured || (o.probing && !o.unreachable && now < p.overdueAt(a, o))
 		class := compareClass(o, r)
-		return promising && (class < 0 || (class == 0 && r.RTT > max(replicas.Default.NearLimit(o.RTT), links.SiteRTT)))
+		return promising && (class < 0 || (class == 0 && r.RTT > max(replicas.EstimateLimit(o.RTT), links.SiteRTT)))
 	})
 }
 

@@ -23,8 +23,8 @@ func vary[T any](e env.Env, all []T, n int, span time.Duration, rtt func(T) time
 	sortBlurred(e, all[(n+1)/2:], func(server T) time.Duration { return max(rtt(server), 3*span) }, class)
 }
 
-// sortBlurred sorts by class, and then by RTTs that are each raised by a random amount, up to where
-// servers no longer count as equally near.
+// sortBlurred sorts by class, and then by RTTs that are each raised by a random amount, up to the
+// error of an estimate.
 func sortBlurred[T any](e env.Env, servers []T, rtt func(T) time.Duration, class func(a, b T) int) {
 	type blurred struct {
 		server T
@@ -33,7 +33,7 @@ func sortBlurred[T any](e env.Env, servers []T, rtt func(T) time.Duration, class
 	all := make([]blurred, len(servers))
 	for i, server := range servers {
 		d := rtt(server)
-		all[i] = blurred{server, d + time.Duration(e.Rand().Float64()*float64(replicas.Default.NearLimit(d)-d))}
+		all[i] = blurred{server, d + time.Duration(e.Rand().Float64()*float64(replicas.EstimateLimit(d)-d))}
 	}
 	slices.SortStableFunc(all, func(a, b blurred) int { return cmp.Or(class(a.server, b.server), cmp.Compare(a.rtt, b.rtt)) })
 	for i, b := range all {

@@ -53,7 +53,7 @@ func (p *pool) candidates(found ...tapestry.Replica) (all []candidate) {
 	if len(all) == 0 {
 		return nil
 	}
-	near := p.picker.NearLimit(slices.MinFunc(all, func(a, b candidate) int { return cmp.Compare(a.rtt, b.rtt) }).rtt)
+	near := replicas.EstimateLimit(slices.MinFunc(all, func(a, b candidate) int { return cmp.Compare(a.rtt, b.rtt) }).rtt)
 	home := func(c candidate) int {
 		match, _ := replicas.ZoneMatch(d.home, c.zone)
 		return match

@@ -26,6 +26,10 @@ type Policy struct {
 	NearSlack  time.Duration
 	// Hysteresis is added to NearFactor for an active replica, so that noise does not move calls.
 	Hysteresis float64
+	// MaxMargin bounds what NearFactor and Hysteresis each add, unless a twentieth of the best RTT is
+	// more. A factor that suits a data center would waste tens of milliseconds between cities. 0 sets
+	// no bound.
+	MaxMargin time.Duration
 	// SpillAt is the number of calls in flight that saturates a replica. 0 sets no limit.
 	SpillAt int
 	// PreferenceTimeout is how long calls wait for a new replica in a better zone to connect.
@@ -39,8 +43,8 @@ type Policy struct {
 
 // Default is the policy for messages, streams, services and their backends.
 var Default = Policy{
-	NearFactor: 1.5, NearSlack: time.Millisecond, Hysteresis: 0.5, PreferenceTimeout: time.Second,
-	MinBackoff: 100 * time.Millisecond, MaxBackoff: 5 * time.Second,
+	NearFactor: 1.5, NearSlack: time.Millisecond, Hysteresis: 0.5, MaxMargin: 3 * time.Millisecond,
+	PreferenceTimeout: time.Second, MinBackoff: 100 * time.Millisecond, MaxBackoff: 5 * time.Second,
 }
 
 // LastResort is the State.Match of a replica that may be dead or out of reach.
@@ -59,8 +63,20 @@ const (
 
 // NearLimit returns the highest RTT that counts as equal to best.
 func (p *Policy) NearLimit(best time.Duration) time.Duration {
-	return time.Duration(p.NearFactor*float64(best)) + p.NearSlack
+	return best + p.margin(p.NearFactor-1, best) + p.NearSlack
 }
+
+func (p *Policy) margin(share float64, best time.Duration) time.Duration {
+	margin := time.Duration(share * float64(best))
+	if p.MaxMargin == 0 {
+		return margin
+	}
+	return min(margin, max(p.MaxMargin, best/20))
+}
+
+// EstimateLimit returns the highest estimated RTT of a replica that may prove to be as near as
+// best.
+func EstimateLimit(best time.Duration) time.Duration { return best + best/2 + time.Millisecond }
 
 // State is what a picker knows about a replica. The caller keeps the exported fields current.
 type State struct {
@@ -245,7 +261,7 @@ func lessLoaded(all []*estimate, rng *rand.Rand) *estimate {
 func (p *Policy) asNear(s, best *State) bool {
 	limit := p.NearLimit(best.Latency)
 	if s.active {
-		limit += time.Duration(p.Hysteresis * float64(best.Latency))
+		limit += p.margin(p.Hysteresis, best.Latency)
 	}
 	return s.Match == best.Match && s.Latency <= limit
 }

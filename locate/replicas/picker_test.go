@@ -108,3 +108,22 @@ func TestPickerAgreesWithModel(t *testing.T) {
 		}
 	}
 }
+
+func TestNearMargins(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct{ best, limit, inUse time.Duration }{
+		{2 * ms, 4 * ms, 5 * ms},
+		{20 * ms, 24 * ms, 27 * ms},
+		{60 * ms, 64 * ms, 67 * ms},
+		{200 * ms, 211 * ms, 221 * ms},
+	} {
+		for active, limit := range map[bool]time.Duration{false: c.limit, true: c.inUse} {
+			isNear := func(rtt time.Duration) bool {
+				return Default.asNear(&State{Latency: rtt, active: active}, &State{Latency: c.best})
+			}
+			if !isNear(limit) || isNear(limit+1) {
+				t.Errorf("beside %v, active %v: the limit is not %v", c.best, active, limit)
+			}
+		}
+	}
+}

@@ -250,6 +250,18 @@ func TestRegretRegressions(t *testing.T) {
 	}
 }
 
+// Without faults, no call has a reason to go farther than the oracle's.
+func TestRegretAddsNoDistance(t *testing.T) {
+	for _, seed := range sizetest.Search(t, 0, sizetest.Of(4, 10, 50)) {
+		s := regret.Draw(seed, maxReplicas).WithDetours().WithoutFaults()
+		synctest.Test(t, func(t *testing.T) {
+			if r := regret.Check(s, play); r.Added > time.Millisecond {
+				t.Errorf("seed %d: the choice adds %v; %v", seed, r.Added, s)
+			}
+		})
+	}
+}
+
 // After the near replica's refusal, a call has too little time for the other. If that were never
 // tried first, it would seem to fail all calls.
 func TestRegretBesideNearReplicaThatDeclines(t *testing.T) {

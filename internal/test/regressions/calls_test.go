@@ -29,7 +29,7 @@ type call struct {
 	err        error
 	took       time.Duration
 	allowed    time.Duration // until its deadline or cancellation
-	isFar      bool          // it has chosen a server that is clearly not the nearest
+	added      time.Duration // by which its server is farther than the nearest
 	earlierErr error         // of the operation that ConcurrentPublish supersedes
 }
 
@@ -87,7 +87,7 @@ func (c *call) recordChoice(chosen tapestry.Replica) {
 			distance = d
 		}
 	}
-	c.isFar = distance > slices.Min(distances)*3/2+5*ms
+	c.added = max(distance-slices.Min(distances), 0)
 }
 
 func (c *call) routeToObject(ctx context.Context) error {

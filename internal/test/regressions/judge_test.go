@@ -19,6 +19,9 @@ type figures map[string]float64
 // failed is the name of the share of calls that have returned an error.
 const failed = "failed %"
 
+// added is the name of the mean distance by which the chosen servers exceed the nearest.
+const added = "added ms"
+
 // maxRuns is how often each version runs a workload before that counts as worse. Runs vary, because
 // goroutines are scheduled at random. If both versions have the same good and bad outcomes, at most
 // one in 4^maxRuns workloads is reported by chance.
@@ -91,6 +94,8 @@ func limit(name string, before float64) float64 {
 	switch {
 	case strings.HasSuffix(name, "%"):
 		return before + 3
+	case name == added:
+		return before + 2
 	case name == "longest ms":
 		return 2*before + 1000
 	case strings.HasSuffix(name, "ms"):

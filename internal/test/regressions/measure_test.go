@@ -62,7 +62,10 @@ func (w *world) measureCalls(f figures) {
 		f["final longest ms"] = quantile(took[len(took)*2/3:], 1)
 	}
 	if w.prefersNearest() {
-		f["far server %"] = percent(awaited, func(c *call) bool { return c.isFar })
+		f["far server %"] = percent(awaited, func(c *call) bool { return c.added > 5*ms })
+		for _, c := range awaited {
+			f[added] += float64(c.added) / float64(ms) / float64(len(awaited))
+		}
 	}
 	if w.Call == "ConcurrentPublish" {
 		f["superseded and failed %"] = percent(awaited, func(c *call) bool { return c.earlierErr != nil })

@@ -20,6 +20,7 @@ func TestVerdictLimits(t *testing.T) {
 		{"failed %", 50, 53, 53.1},
 		{"p50 ms", 2, 28, 29},
 		{"p95 ms", 1000, 1525, 1526},
+		{"added ms", 10, 12, 12.1},
 		{"longest ms", 500, 2000, 2001},
 		{"kB per call", 2, 4, 4.1},
 		{"duplicates", 0, 0, 1},

@@ -24,8 +24,11 @@ type Player func(*World)
 
 // A Regret tells how far a player is behind the oracle.
 type Regret struct {
-	Loss    float64 // the share of the calls, in the worst phase
-	Failure string  // describes a bound that the player has exceeded, or is empty
+	Loss float64 // the share of the calls, in the worst phase
+	// Added is the most by which the mean distance of a phase exceeds the oracle's, beyond a
+	// twentieth of that. Phases in which only the oracle can see a queue do not count.
+	Added   time.Duration
+	Failure string // describes a bound that the player has exceeded, or is empty
 }
 
 // Check plays a scenario.
@@ -38,6 +41,9 @@ func Check(s Scenario, play Player) Regret {
 		want := oracle.scores[phase]
 		loss := float64(want.served-got.served) / float64(s.Measured)
 		r.Loss = max(r.Loss, loss)
+		if want.served > 0 && !s.limitsCapacity(phase) {
+			r.Added = max(r.Added, got.meanWay()-want.meanWay()*21/20)
+		}
 		isSlow := want.served > 0 && got.mean() > 2*want.mean()+latencySlack
 		strays := !s.limitsCapacity(phase) && float64(got.abroad-want.abroad) > maxAbroad*float64(s.Measured)
 		if loss > maxLoss || isSlow || strays {
@@ -53,6 +59,8 @@ func (s Scenario) limitsCapacity(phase int) bool {
 }
 
 func (s score) mean() time.Duration { return s.latency / time.Duration(max(s.served, 1)) }
+
+func (s score) meanWay() time.Duration { return s.way / time.Duration(max(s.served, 1)) }
 
 func (s score) String() string {
 	return fmt.Sprintf("%d served in %v, %d of them outside the zone", s.served, s.mean().Round(ms), s.abroad)

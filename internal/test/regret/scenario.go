@@ -63,7 +63,7 @@ type Scenario struct {
 	Prefer   string // a zone, or empty
 }
 
-// RTTs are the distances of the replicas.
+// RTTs are the distances of the replicas that Draw returns.
 var RTTs = []time.Duration{2 * ms, 20 * ms, 50 * ms, 160 * ms}
 
 var zones = map[time.Duration]string{RTTs[0]: "home", RTTs[1]: "near", RTTs[2]: "far", RTTs[3]: "remote"}
@@ -90,6 +90,31 @@ func Draw(seed uint64, maxReplicas int) Scenario {
 		s.Prefer = oneOf(rng, s.Replicas...).Zone()
 	}
 	return s
+}
+
+// WithDetours returns a copy of s in which the caller has no zone, and some replicas are up to 45%
+// farther than others that were as near. Half of the copies also have no replica at home.
+func (s Scenario) WithDetours() Scenario {
+	rng := rand.New(rand.NewPCG(s.Seed, 4))
+	next := s.clone()
+	next.Prefer = ""
+	least := oneOf(rng, RTTs[0], RTTs[2])
+	for i, r := range s.Replicas {
+		next.Replicas[i].RTT = max(r.RTT, least) * oneOf[time.Duration](rng, 100, 100, 130, 145) / 100
+	}
+	next.Timeout = max(s.Timeout, 6*least)
+	next.makeFair()
+	return next
+}
+
+// WithoutFaults returns a copy of s with one phase, in which all calls succeed.
+func (s Scenario) WithoutFaults() Scenario {
+	next := s.clone()
+	next.Phases, next.Tail = 1, 0
+	for i := range next.Replicas {
+		next.Replicas[i].Faults = []Fault{Works}
+	}
+	return next
 }
 
 func (s *Scenario) drawReplicas(rng *rand.Rand, count int) {
@@ -121,10 +146,15 @@ func (s *Scenario) drawFaults(rng *rand.Rand) {
 		}
 		r.Faults = append(r.Faults, fault)
 	}
-	phase := len(s.Replicas[0].Faults) - 1
+	s.makeFair()
+}
+
+func (s *Scenario) makeFair() {
 	for i, r := range s.Replicas {
-		if !s.isFairAt(i, phase) {
-			r.Faults[phase] = Slow
+		for phase := range r.Faults {
+			if !s.isFairAt(i, phase) {
+				r.Faults[phase] = Slow
+			}
 		}
 	}
 }

@@ -19,7 +19,8 @@ type World struct {
 type score struct {
 	served  int
 	latency time.Duration
-	abroad  int // outside the preferred zone
+	way     time.Duration // the part of latency that is distance
+	abroad  int           // outside the preferred zone
 }
 
 func newWorld(s Scenario) *World {
@@ -87,6 +88,7 @@ func (w *World) Served(replica int, c Call, took time.Duration) {
 	s := &w.scores[w.phaseOf(c)]
 	s.served++
 	s.latency += took
+	s.way += w.Replicas[replica].RTT
 	if !w.isPreferred(replica) {
 		s.abroad++
 	}
