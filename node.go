@@ -119,7 +119,7 @@ func newNode(h host.Host, s settings) (*Node, error) {
 	err = o.Start(p2p.Config{
 		Mode: s.mode.hostMode(), Guests: s.guests.Enabled(), Seeds: combineSources(s.seeds), Founding: s.founding,
 		Allow: s.allow, Admission: s.admission, Secret: s.secret, Roster: services.Access.Keeper,
-		NAT: s.natConfig(), BulkConns: s.bulkConns,
+		NAT: s.natConfig(), BulkConns: s.bulkConns, WeightOffset: s.weightOffset,
 		Tamper: s.tamper, RoutedOnly: s.tracer != nil || s.tamper != nil,
 		Observe: services.Observe, MayPublish: services.Publisher.MayPublish,
 		Node: node.Config{

@@ -43,6 +43,8 @@ const minLinks = 16
 
 // settings holds the values set by Options.
 type settings struct {
+	weightOffset int32 // see WithWeight
+
 	network    string
 	zone       string
 	mode       Mode

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"net/http"
 	"net/url"
@@ -372,5 +373,40 @@ func TestReplacementIsPendingUntilAllIsPublished(t *testing.T) {
 				t.Errorf("%s: %s", object, got)
 			}
 		}
+	})
+}
+
+func TestRedirectsFollowWeights(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const path, calls = "./a", 100
+		w := newStoreWorld(t, 1, 4)
+		names := []string{"a", "b", "c"}
+		for i, name := range names {
+			w.register(i, name, path)
+		}
+		expect := func(asker int, weights []int, shares ...float64) {
+			t.Helper()
+			for i, weight := range weights {
+				if err := w.nodes[i].SetWeight(weight); err != nil {
+					t.Fatal(err)
+				}
+			}
+			w.pass(healthDelay)
+			got := map[string]float64{}
+			for range calls {
+				got[w.storeOf(asker, path)]++
+				w.pass(100 * time.Millisecond)
+			}
+			for i, share := range shares {
+				if math.Abs(got[names[i]]-share*calls) > 5*math.Sqrt(calls*share*(1-share)) {
+					t.Errorf("weights %v: got %v, want the shares %v", weights, got, shares)
+				}
+			}
+		}
+		expect(3, []int{100, 900, 0}, 0.1, 0.9, 0)
+		expect(0, []int{0, 0, 1}, 0, 0, 1)
+		w.set("c", refusing)
+		expect(3, nil, 0.5, 0.5, 0)
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/mux"
 	"github.com/tapestry-dolr/tapestry/locate/replicas"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // ready reports whether the replica has a working session.
@@ -134,14 +135,19 @@ func (p *pool) startCall(deadline time.Time, eligible func(*replica) bool) (c ca
 	return call{replica: r, link: r.link, began: now}, true
 }
 
-// settling reports whether the first call with affinity should wait for more replicas. Otherwise
-// all clients would stay with the one that responds first.
+// settling reports whether the first call should wait for more replicas. Otherwise the one that
+// responds first would get the first call regardless of its weight and, with affinity, all others.
 func (p *pool) settling() bool {
-	if !p.picker.Affinity || !p.lastCall.IsZero() {
+	all := p.picker.Replicas
+	if !p.lastCall.IsZero() || len(all) == 0 {
 		return false
 	}
-	return slices.ContainsFunc(p.picker.Replicas, func(r *replica) bool {
-		return (!p.resolved || r.state() == Connecting) && time.Since(r.Added) < p.picker.PreferenceTimeout
+	best := all[0]
+	awaitsList := !p.resolved && (p.picker.Affinity || best.Weight() < wire.DefaultWeight)
+	return slices.ContainsFunc(all, func(r *replica) bool {
+		mayShare := best.Weight() == 0 || r.estimate <= replicas.EstimateLimit(best.estimate)
+		matters := p.picker.Affinity || (mayShare && r.Weight() != best.Weight())
+		return (awaitsList || (matters && r.state() == Connecting)) && time.Since(r.Added) < p.picker.PreferenceTimeout
 	})
 }
 

@@ -30,9 +30,10 @@ type replica struct {
 	id   peer.ID
 	wake job.Signal // ends the wait before the next session
 
-	addrs  []multiaddr.Multiaddr
-	zone   string
-	listed bool // the latest result of the watch includes the replica
+	addrs    []multiaddr.Multiaddr
+	zone     string
+	estimate time.Duration // of the RTT, by the latest lookup
+	listed   bool          // the latest result of the watch includes the replica
 
 	interrupt context.CancelFunc // ends the latest attempt to connect
 	link      *link              // nil between sessions

@@ -30,6 +30,7 @@ type candidate struct {
 	peer.AddrInfo
 	zone     string
 	match    int
+	weight   int
 	rtt      time.Duration
 	measured time.Time // zero if rtt is only a lookup's estimate
 }
@@ -47,7 +48,7 @@ func (p *pool) candidates(found ...tapestry.Replica) (all []candidate) {
 		// The peer differs from the node if that publishes for guests, which cannot be replicas.
 		_, isPinned := d.pinned[f.ID]
 		if tapestry.NodeIDFromPeer(f.Peer.ID) == f.ID && (d.pinned == nil || isPinned) && (within || !d.local) {
-			all = append(all, candidate{AddrInfo: f.Peer, zone: f.Zone, match: match, rtt: f.RTT})
+			all = append(all, candidate{AddrInfo: f.Peer, zone: f.Zone, match: match, weight: f.Weight, rtt: f.RTT})
 		}
 	}
 	if len(all) == 0 {
@@ -59,7 +60,7 @@ func (p *pool) candidates(found ...tapestry.Replica) (all []candidate) {
 		return match
 	}
 	slices.SortFunc(all, func(a, b candidate) int {
-		return cmp.Or(b.match-a.match, home(b)-home(a), cmp.Compare(max(a.rtt, near), max(b.rtt, near)),
+		return cmp.Or(min(b.weight, 1)-min(a.weight, 1), b.match-a.match, home(b)-home(a), cmp.Compare(max(a.rtt, near), max(b.rtt, near)),
 			cmp.Compare(p.score(b.ID), p.score(a.ID)))
 	})
 	return all
@@ -85,6 +86,8 @@ func (p *pool) add(c candidate) *replica {
 	r.setAddrs(c.Addrs)
 	r.zone = c.zone
 	r.Match = c.match
+	r.estimate = c.rtt
+	r.SetWeight(c.weight)
 	r.Score = p.score(c.ID)
 	if i := p.spareIndex(c.ID); i >= 0 {
 		p.spares = slices.Delete(p.spares, i, i+1)
@@ -178,6 +181,8 @@ func (p *pool) explore(used *replica, now time.Time) {
 		switch {
 		case used.IsPoor() || !used.Healthy(now):
 			return true
+		case c.weight == 0 || used.Weight() == 0:
+			return c.weight > 0
 		case c.match != used.Match:
 			return c.match > used.Match
 		}
@@ -230,7 +235,7 @@ func (p *pool) trim() {
 		used := r.InFlight() > 0 || (r.Active() && keepActive)
 		if working > minSessions && r.listed && !used {
 			at := peer.AddrInfo{ID: r.id, Addrs: r.addrs}
-			p.spares = append(p.spares, candidate{AddrInfo: at, zone: r.zone, match: r.Match, rtt: r.Latency, measured: now})
+			p.spares = append(p.spares, candidate{AddrInfo: at, zone: r.zone, match: r.Match, weight: r.Weight(), rtt: r.Latency, measured: now})
 			r.listed = false
 			r.link.retire()
 		}

@@ -13,10 +13,11 @@ import (
 
 // A Replica describes a listener as a [Dialer] sees it.
 type Replica struct {
-	Addr  Addr
-	Zone  string
-	RTT   time.Duration // 0 until it has been measured
-	State State
+	Addr   Addr
+	Zone   string
+	Weight int           // see tapestry.WithWeight
+	RTT    time.Duration // 0 until it has been measured
+	State  State
 	// Reason says why a replica is Failing or Unreachable, or why a near one is on Standby.
 	Reason string
 }
@@ -28,14 +29,14 @@ type State string
 const (
 	Connecting  State = "connecting"  // new, and has not responded yet
 	Active      State = "active"      // gets new calls
-	Standby     State = "standby"     // available, but farther than the active ones
+	Standby     State = "standby"     // available, but farther than the active ones, or has weight 0
 	Failing     State = "failing"     // avoided for a while, because it has refused or failed calls
 	Unreachable State = "unreachable" // unresponsive, or no longer listening
 )
 
 // Watch returns an iterator over the dialer's view of a service's replicas, best first. It yields
 // the current view, which may be empty, and then a new one whenever a replica appears, disappears
-// or changes its state.
+// or changes its state or its weight.
 //
 // If no replica is known and the lookup fails, the iterator yields the error and keeps trying. It
 // ends silently when ctx is done, and with an error if name is invalid or the dialer is closed.
@@ -79,7 +80,9 @@ func (v view) equal(w view) bool {
 		return false
 	}
 	for _, a := range v.replicas {
-		if !slices.ContainsFunc(w.replicas, func(b Replica) bool { return a.Addr == b.Addr && a.Zone == b.Zone && a.State == b.State }) {
+		if !slices.ContainsFunc(w.replicas, func(b Replica) bool {
+			return a.Addr == b.Addr && a.Zone == b.Zone && a.Weight == b.Weight && a.State == b.State
+		}) {
 			return false
 		}
 	}
@@ -94,7 +97,7 @@ func (p *pool) view() (view, <-chan struct{}) {
 		if !r.listed && !r.ready() {
 			continue
 		}
-		at := Replica{Addr: Addr{r.id, p.name}, Zone: r.zone, State: r.state()}
+		at := Replica{Addr: Addr{r.id, p.name}, Zone: r.zone, Weight: r.Weight(), State: r.state()}
 		at.Reason = r.reason(at.State)
 		if r.link != nil {
 			at.RTT = r.link.status.RTT

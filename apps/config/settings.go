@@ -50,6 +50,7 @@ type Config struct {
 	MaxDownloadRate   int           `key:"max_download_rate" group:"Limit" is:"size" help:"maximum bytes per second for receiving files from other nodes and origins; shared by get and the mirror (default: unlimited)"`
 	PortMapping       bool          `key:"port_mapping" group:"Network" default:"true" is:"access" help:"if public members cannot dial this node, ask the local router to forward its ports (UPnP, NAT-PMP)"`
 	Zone              string        `key:"zone" group:"Overlay" help:"location of this node, for example eu/frankfurt/rack7"`
+	Weight            int           `key:"weight" group:"Overlay" default:"100" is:"reloads" help:"this node's share of the calls among equally near replicas, from 0 to 10000; with 0, it gets calls only if no other replica works (default: 100)"`
 	Attribute         []string      `key:"attribute" group:"Overlay" help:"NAME=VALUE attribute to advertise, shown by tapestry nodes; host=NAME overrides the host name; repeatable"`
 	MaxLinks          int           `key:"max_links" group:"Limit" default:"160" help:"maximum links to other members (default: 160)"`
 	MaxPointerMemory  int           `key:"max_pointer_memory" group:"Limit" is:"size" help:"maximum memory for the pointers (object location records) stored for other nodes, such as 2GiB (default: 30 % of the machine's or container's memory)"`

@@ -55,6 +55,7 @@ type Service struct {
 type ServiceReplica struct {
 	Peer   string  `json:"peer"`
 	Zone   string  `json:"zone"`
+	Weight int     `json:"weight"`
 	RTTMs  float64 `json:"rtt_ms"`
 	State  string  `json:"state"`            // a service.State, or "excluded"
 	Reason string  `json:"reason,omitempty"` // why the replica is avoided

@@ -131,6 +131,7 @@ func (p *plan) selectOptions() error {
 		{"mode", tapestry.WithMode(mode)},
 		{"network", tapestry.WithNetwork(cfg.Network)},
 		{"zone", tapestry.WithZone(cfg.Zone)},
+		{"weight", tapestry.WithWeight(cfg.Weight)},
 		{"max_links", tapestry.WithMaxLinks(cfg.MaxLinks)},
 		{"http_guests", tapestry.WithGuests(cfg.HTTPGuests)},
 		{"max_pointers, max_server_pointers or max_pointer_bytes", tapestry.WithLimits(pointerLimits(cfg, availableMemory()))},

@@ -149,7 +149,7 @@ func (d *Daemon) apply(now, next *plan) error {
 	if d.level != nil {
 		d.level.Set(next.cfg.Level())
 	}
-	return nil
+	return d.node.SetWeight(next.cfg.Weight)
 }
 
 // startableServices returns the services of next, except for those that take over the port of a

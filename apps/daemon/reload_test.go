@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tapestry-dolr/tapestry/apps/control"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
 )
 
 func TestReloadListsAppliedAndPendingSettings(t *testing.T) {
@@ -38,6 +39,10 @@ func TestReloadListsAppliedAndPendingSettings(t *testing.T) {
 	saveFile(t, "token", "two\n")
 	expect("", "http_token_file", "")
 	expect("connect: web=0\nlog_level: debug", "connect log_level", "")
+	expect("weight: 0", "weight", "")
+	if got := stack.Of(d.node).Overlay.P2P.Weight(); got != 0 {
+		t.Errorf("the weight is %d after a reload, want 0", got)
+	}
 	saveFile(t, "seeds", "")
 	expect("seed_file: seeds", "seed_file", "")
 	saveFile(t, "seeds", "127.0.0.1:1")

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -261,13 +262,13 @@ func serviceTable(w io.Writer, services []control.Service) {
 		fmt.Fprintln(w, "no services")
 		return
 	}
-	termui.Row(w, "SERVICE", "PEER", "ZONE", "RTT", "HOST", "STATE")
+	termui.Row(w, "SERVICE", "PEER", "ZONE", "RTT", "WEIGHT", "HOST", "STATE")
 	for _, s := range services {
 		for _, reason := range s.Down {
-			termui.Row(w, s.Name, "-", "-", "-", "-", "down on this host: "+reason)
+			termui.Row(w, s.Name, "-", "-", "-", "-", "-", "down on this host: "+reason)
 		}
 		if len(s.Replicas)+len(s.Down) == 0 {
-			termui.Row(w, s.Name, "-", "-", "-", "-", cmp.Or(s.Error, "no replicas"))
+			termui.Row(w, s.Name, "-", "-", "-", "-", "-", cmp.Or(s.Error, "no replicas"))
 		}
 		for _, r := range s.Replicas {
 			rtt := "-"
@@ -278,7 +279,7 @@ func serviceTable(w io.Writer, services []control.Service) {
 			if r.Reason != "" {
 				state += ": " + r.Reason
 			}
-			termui.Row(w, s.Name, r.Peer, cmp.Or(r.Zone, "-"), rtt, cmp.Or(r.Host, "-"), state)
+			termui.Row(w, s.Name, r.Peer, cmp.Or(r.Zone, "-"), rtt, strconv.Itoa(r.Weight), cmp.Or(r.Host, "-"), state)
 		}
 	}
 }

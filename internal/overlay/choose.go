@@ -83,6 +83,14 @@ func (n chooserNetwork) ZoneOf(r env.Replica) string {
 	return n.RecordOf(r).GetZone()
 }
 
+// WeightOf returns the weight of a server.
+func (n *Node) WeightOf(r env.Replica) int {
+	if r.Server == n.Self {
+		return n.P2P.Weight()
+	}
+	return n.RecordOf(r).Weight()
+}
+
 func (n chooserNetwork) IsConnected(r env.Replica) bool {
 	return n.Host.Connectedness(peer.ID(n.RecordOf(r).GetPeer())) == network.Connected
 }

@@ -148,6 +148,7 @@ type Replica struct {
 	RTT      time.Duration
 	Measured bool
 	Zone     string
+	Weight   int
 	Expires  time.Time
 	URL      string
 	Protocol string
@@ -156,7 +157,7 @@ type Replica struct {
 // ReplicaOf decodes the record of r. An unreadable node record is reported to the caller: its
 // signature is valid, so the fault lies with the server itself.
 func (n *Node) ReplicaOf(r env.Replica) (Replica, error) {
-	at := Replica{ID: r.Server, RTT: r.RTT, Measured: r.Measured}
+	at := Replica{ID: r.Server, RTT: r.RTT, Measured: r.Measured, Weight: n.WeightOf(r)}
 	if r.Left > 0 {
 		at.Expires = time.Now().Add(r.Left)
 	}

@@ -199,7 +199,7 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 		Network: n.cfg.Network, Peer: []byte(n.host.ID()), Generation: n.cfg.Generation, Zone: n.cfg.Zone, Lease: anchor,
 		Client: machine.Role == recovery.Client, Guests: n.cfg.Guests, Admission: certificate,
 		Proofs: n.gate.Secrets.Proofs(n.host.ID()), Interim: machine.Role == recovery.Interim,
-		Pass: n.cfg.Roster.Pass(), Trusts: n.cfg.Roster.TrustedPrefixes(), SealKey: sealKey,
+		Pass: n.cfg.Roster.Pass(), Trusts: n.cfg.Roster.TrustedPrefixes(), SealKey: sealKey, WeightOffset: n.cfg.WeightOffset,
 	})
 	if n.cfg.Roster != nil {
 		n.cfg.Roster.UseRecords(n.book.Record)

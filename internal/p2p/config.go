@@ -65,6 +65,8 @@ type Config struct {
 	Guests bool
 	// Zone is a label for the node's location, such as a/b/c. It is part of the node's record.
 	Zone string
+	// WeightOffset is the initial value of that field of the node's record.
+	WeightOffset int32
 	// Generation must increase with every start under the same key, because records of a higher
 	// generation supersede older ones. If zero, it is the start time in Unix seconds, or one more than
 	// the last generation known to Store or to this process if that is higher.

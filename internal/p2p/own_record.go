@@ -91,6 +91,16 @@ func (n *Node) SetStoreApps(apps []string) {
 	}
 }
 
+// SetWeightOffset puts a weight into the node's record.
+func (n *Node) SetWeightOffset(offset int32) {
+	if changed, err := n.selfRecord.SetWeightOffset(offset); changed && signed(err) {
+		n.record.announce(nil)
+	}
+}
+
+// Weight returns the weight in the node's record.
+func (n *Node) Weight() int { return n.selfRecord.Weight() }
+
 // setTrusts puts the keys whose roster the node enforces into the record.
 func (o *ownRecord) setTrusts(prefixes []byte) {
 	if changed, err := o.self.SetTrusts(prefixes); changed && signed(err) {

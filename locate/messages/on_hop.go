@@ -72,6 +72,8 @@ func (c *Carrier) checkDelivery(e env.Env, u *env.Upcall, in inbound) wire.Refus
 		return wire.Refusal_REFUSAL_NO_ROUTE
 	case !u.GUID.IsZero() && !c.Served.Has(pointers.Key{GUID: u.GUID, App: u.App}):
 		return wire.Refusal_REFUSAL_STALE
+	case u.Race != 0 && c.recordOf(e, pointers.Key{GUID: u.GUID, App: u.App}, c.cfg.Self).Weight() < wire.DefaultWeight:
+		return wire.Refusal_REFUSAL_STALE // A race ignores weights, so the sender must choose after a lookup.
 	case !c.hasRoomFor(in.from):
 		return wire.Refusal_REFUSAL_BUSY
 	case u.Race != 0 && !c.seen.add(e, u.Race):

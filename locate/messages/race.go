@@ -81,6 +81,9 @@ func (c *Carrier) newCopy(e env.Env, s *send, body *wire.AppMessage, salt int, n
 // first transmission may have been redirected to a different server.
 func (c *Carrier) copyFailed(e env.Env, s *send, r *wire.Routed) {
 	c.dropAttempt(s, env.Call(r.Call), r.Resent)
+	if r.Refusal == wire.Refusal_REFUSAL_STALE && s.racing && s.Choice.Selector != nil {
+		s.Choice.Selector.Refused(r.Refusal, true)
+	}
 	if len(s.earlier) == 0 && s.racing {
 		c.endRace(e, s)
 	}

@@ -16,7 +16,7 @@ type choice struct {
 
 func (c *choice) add(s *State, index int, picks uint64) {
 	if !s.usable() {
-		if c.Now.Sub(s.Added) < c.PreferenceTimeout {
+		if c.Now.Sub(s.Added) < c.PreferenceTimeout && s.Weight() > 0 {
 			c.awaited = max(c.awaited, s.Match)
 		}
 		return
@@ -68,10 +68,10 @@ func (c *choice) keepsAffinity(chosen, other *estimate, among func([]*estimate) 
 	return c.isSticky && chosen.loss <= poorLoss && c.outranks(chosen, other) && among([]*estimate{chosen, other}) == chosen
 }
 
-// findInUse sets best to the replicas that have calls in flight, unless they fail.
+// findInUse sets best to the replicas that have calls in flight, unless they fail or are drained.
 func (c *choice) findInUse() {
 	for i := range c.all {
-		if e := &c.all[i]; e.inFlight > 0 && (e.avoided != Failing || e.own.onProbation) {
+		if e := &c.all[i]; e.inFlight > 0 && e.avoided != drained && (e.avoided != Failing || e.own.onProbation) {
 			c.best = append(c.best, e)
 		}
 	}
@@ -94,6 +94,9 @@ func (c *choice) findNearest(limit int) {
 
 // outranks reports whether e would get calls beside or instead of other, if both were good.
 func (c *choice) outranks(e, other *estimate) bool {
+	if (e.Weight() == 0) != (other.Weight() == 0) {
+		return e.Weight() > 0
+	}
 	return e.Match > other.Match || c.asNear(e.State, other.State)
 }
 
@@ -126,7 +129,7 @@ func (c *choice) mayBeBetter(e, chosen *estimate) bool {
 		(chosen.loss > poorLoss && e.loss > lossMargin) ||
 		(chosen.backsOff && e.loss > hopelessLoss) || // After the refusal, a trial might lack the time.
 		chosen.isOutrunBy(&estimate{State: e.State, erring: e.erring})
-	return mayBe && e.avoided != Declining && c.hasTimeFor(e.Latency)
+	return mayBe && e.avoided != Declining && e.avoided != drained && c.hasTimeFor(e.Latency)
 }
 
 // trialCost returns the share of a call that a failed trial of e would lose, compared with chosen.

@@ -192,6 +192,7 @@ type estimates []estimate
 // among those, not clearly slower than another.
 func (all estimates) judge(p *Policy, c *Call) {
 	all.avoidRefusals(p, c)
+	all.avoidDrained()
 	for i := range all {
 		e := &all[i]
 		for j := 0; j < len(all) && e.avoided == "" && e.loss > lossMargin; j++ {

@@ -4,8 +4,8 @@
 //
 // Results become Evidence (evidence.go) of a replica's loss rate (loss.go) and its delay
 // (delay.go). For each call, the picker compares the estimates that follow from it (estimate.go),
-// and spreads the calls among the nearest of the best. Now and then, a call tests evidence instead
-// (trial.go).
+// and spreads the calls among the nearest of the best (weight.go). Now and then, a call tests
+// evidence instead (trial.go).
 //
 // It is a pure state machine: the caller provides the time, randomness and locking.
 package replicas
@@ -91,6 +91,8 @@ type State struct {
 	PathDelay  time.Duration // the network has added so much more than Latency to the calls before PathClear
 	PathClear  time.Time
 
+	weightOffset int // see Weight
+
 	own        Evidence
 	errors     float64 // smoothed share of the responses that were errors
 	erred      moment  // the latest
@@ -114,13 +116,13 @@ func (s *State) InFlight() int { return s.inFlight }
 func (s *State) Done() { s.inFlight-- }
 
 // Struggles reports whether a replica would do so badly with a call that it is worth looking for
-// others.
+// others. One with weight 0 does not want the call.
 func (s *State) Struggles(c Call) bool {
 	var e estimate
 	s.estimate(&e, &c)
 	e.addTimes(&c)
 	hasQueue := e.timesFrom != nil && isSlower(e.time(), s.Latency+e.service.fastest+minStall)
-	return e.loss > poorLoss || e.refuses() || hasQueue
+	return e.loss > poorLoss || e.refuses() || hasQueue || s.Weight() == 0
 }
 
 func (s *State) state() *State { return s }
@@ -205,8 +207,9 @@ func (p *Picker[R]) begin(call Call, eligible func(R) bool) *choice {
 	return c
 }
 
-// Pick starts a call to the less loaded of two random replicas among the best eligible ones. It
-// also returns the number of those, which is 0 if no replica should get the call now.
+// Pick starts a call to the less loaded of two random replicas among the best eligible ones, as
+// their weights allow. It also returns the number of those, which is 0 if no replica should get the
+// call now.
 //
 // With Affinity, it takes the one that it took last, and calls in flight outweigh a replica's rank.
 func (p *Picker[R]) Pick(call Call, rng *rand.Rand, eligible func(R) bool) (r R, among int) {
@@ -215,7 +218,7 @@ func (p *Picker[R]) Pick(call Call, rng *rand.Rand, eligible func(R) bool) (r R,
 	}
 	return p.pick(call, eligible, func(best []*estimate) *estimate {
 		return slices.MaxFunc(best, func(a, b *estimate) int {
-			return cmp.Or(cmp.Compare(a.lastPick, b.lastPick), cmp.Compare(a.Score, b.Score))
+			return cmp.Or(cmp.Compare(a.lastPick, b.lastPick), cmp.Compare(a.weightedScore(), b.weightedScore()))
 		})
 	})
 }
@@ -245,17 +248,6 @@ func (p *Picker[R]) pick(call Call, eligible func(R) bool, among func([]*estimat
 	e.lastPick = p.picks
 	e.inFlight++
 	return p.Replicas[e.index], len(c.best)
-}
-
-func lessLoaded(all []*estimate, rng *rand.Rand) *estimate {
-	i := rng.IntN(len(all))
-	if len(all) > 1 {
-		other := all[(i+1+rng.IntN(len(all)-1))%len(all)]
-		if other.inFlight < all[i].inFlight && !other.errsMore(all[i]) {
-			return other
-		}
-	}
-	return all[i]
 }
 
 func (p *Policy) asNear(s, best *State) bool {

@@ -60,7 +60,8 @@ type (
 		Why          string
 	}
 	// RunsChanged reports that a run has changed: this node's own, or one that it holds. There
-	// are no Stored and Removed events for the objects of runs.
+	// are no Stored and Removed events for the objects of runs, nor for a server's new weight, which
+	// it reports too.
 	RunsChanged struct{}
 	// RepublishLag reports that the periodic republishing of this node's objects is behind schedule.
 	// Late is the delay of the most overdue object. That object's pointers expire if Late reaches the

@@ -1068,7 +1068,9 @@ type NodeRecord struct {
 	// The first four bytes of the ID of each key whose roster the node enforces.
 	Trusts []byte `protobuf:"bytes,17,opt,name=trusts,proto3" json:"trusts,omitempty"`
 	// If the node's key is not an Ed25519 key: the Ed25519 key for which messages to it are sealed.
-	SealKey       []byte `protobuf:"bytes,18,opt,name=seal_key,json=sealKey,proto3" json:"seal_key,omitempty"`
+	SealKey []byte `protobuf:"bytes,18,opt,name=seal_key,json=sealKey,proto3" json:"seal_key,omitempty"`
+	// The node's weight minus 100. Equally near servers share calls in proportion to their weights.
+	WeightOffset  int32 `protobuf:"zigzag32,19,opt,name=weight_offset,json=weightOffset,proto3" json:"weight_offset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1227,6 +1229,13 @@ func (x *NodeRecord) GetSealKey() []byte {
 		return x.SealKey
 	}
 	return nil
+}
+
+func (x *NodeRecord) GetWeightOffset() int32 {
+	if x != nil {
+		return x.WeightOffset
+	}
+	return 0
 }
 
 // AdmissionRecord is a certificate, signed by an operator, that admits a node to a network.
@@ -8062,7 +8071,7 @@ const file_wire_proto_rawDesc = "" +
 	"public_key\x18\x01 \x01(\fR\tpublicKey\x12!\n" +
 	"\fpayload_type\x18\x02 \x01(\fR\vpayloadType\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\x12\x1c\n" +
-	"\tsignature\x18\x05 \x01(\fR\tsignature\"\xf0\x03\n" +
+	"\tsignature\x18\x05 \x01(\fR\tsignature\"\x95\x04\n" +
 	"\n" +
 	"NodeRecord\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
@@ -8086,7 +8095,8 @@ const file_wire_proto_rawDesc = "" +
 	"store_apps\x18\x0f \x01(\fR\tstoreApps\x12\x12\n" +
 	"\x04pass\x18\x10 \x01(\fR\x04pass\x12\x16\n" +
 	"\x06trusts\x18\x11 \x01(\fR\x06trusts\x12\x19\n" +
-	"\bseal_key\x18\x12 \x01(\fR\asealKey\"m\n" +
+	"\bseal_key\x18\x12 \x01(\fR\asealKey\x12#\n" +
+	"\rweight_offset\x18\x13 \x01(\x11R\fweightOffset\"m\n" +
 	"\x0fAdmissionRecord\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\fR\x04peer\x12\x14\n" +

@@ -65,6 +65,9 @@ func (s *Store) UpdateServer(id idspace.ID, signed *wire.SignedRecord, node *wir
 		sv = &Server{ID: id}
 	}
 	if sv.node == nil || node.Newer(sv.node) {
+		if sv.node != nil && node.Weight() != sv.node.Weight() {
+			s.RunTable.version++
+		}
 		s.servers.updateRecord(sv, signed, node)
 	}
 	return sv

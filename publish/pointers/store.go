@@ -51,5 +51,6 @@ func (s *Store) FindRun(sv *Server, rec *wire.BatchRecord) *Run { return s.RunTa
 // Unplaced estimates how many objects of seg fewer than acks roots hold; see RunTable.Unplaced.
 func (s *Store) Unplaced(seg *Segment, acks int) int { return s.RunTable.Unplaced(seg, acks) }
 
-// RunChanges returns a counter that increases whenever a change of a run can affect a lookup.
+// RunChanges returns a counter that increases whenever a change of a run, or of a server's weight,
+// can affect a lookup.
 func (s *Store) RunChanges() uint64 { return s.RunTable.version }

@@ -95,6 +95,7 @@ type finder struct {
 	failed    []idspace.ID // all such servers
 	// unreachable is a store for OneStore to which this host cannot connect, or nil.
 	unreachable *overlay.Replica
+	drained     []env.Replica // for OneStore: the servers with weight 0 that have not been asked
 
 	// For NearStores, these are set once a store has been yielded.
 	farRTT  time.Duration   // a server beyond it is waited for only briefly

@@ -38,19 +38,37 @@ type answer struct {
 	err       error
 }
 
-// searchOne is search for OneStore.
+// searchOne is search for OneStore. It puts off the servers with weight 0 until a lookup finds no
+// others.
 func (f *finder) searchOne(ctx context.Context, l overlay.Lookup) error {
 	ctx, cancel := context.WithCancel(ctx)
 	looking, endLookup := context.WithCancel(ctx)
 	r := race{finder: f, endLookup: endLookup, random: rand.New(rand.NewPCG(rand.Uint64(), 0)), answers: make(chan answer)}
 	err := f.service.node.LocateEach(looking, f.object, l, func(some []env.Replica) bool {
-		r.add(ctx, some)
+		var wanted []env.Replica
+		for _, server := range some {
+			f.exhausted = append(f.exhausted, server.Server)
+			if f.service.node.WeightOf(server) > 0 {
+				wanted = append(wanted, server)
+			} else {
+				f.drained = append(f.drained, server)
+			}
+		}
+		r.add(ctx, wanted)
 		return !f.offered
 	})
 	r.await(nil)
+	if err != nil {
+		r.add(ctx, f.drained)
+		r.await(nil)
+		f.drained = nil
+	}
 	cancel()
 	for range r.inFlight {
 		<-r.answers
+	}
+	if f.offered {
+		return nil
 	}
 	return err
 }
@@ -77,9 +95,6 @@ func (r *race) add(ctx context.Context, some []env.Replica) {
 			}()
 		}
 		r.await(time.After(patience(farthest)))
-	}
-	for _, server := range some {
-		r.exhausted = append(r.exhausted, server.Server)
 	}
 }
 
@@ -134,6 +149,7 @@ func (f *finder) newPicker(some []env.Replica) *replicas.Picker[*candidate] {
 			continue
 		}
 		c := &candidate{server: r, State: replicas.State{Latency: r.RTT}}
+		c.SetWeight(node.WeightOf(r))
 		switch match, _ := replicas.ZoneMatch(f.zone, node.RecordOf(r).GetZone()); {
 		case r.Server == node.Self:
 			match, _ = replicas.ZoneMatch(f.zone, node.Zone)

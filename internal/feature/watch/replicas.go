@@ -110,7 +110,7 @@ func isFailure(err error) bool { return err != nil && !errors.Is(err, overlay.Er
 type watchResult struct {
 	failed     bool
 	incomplete bool
-	replicas   map[string]bool // the identity, zone, addresses and URL of each; nil after a failure
+	replicas   map[string]bool // the identity, zone, weight, addresses and URL; nil after a failure
 }
 
 func (w *watchResult) isZero() bool { return !w.failed && w.replicas == nil }
@@ -125,7 +125,7 @@ func (w *watchResult) update(replicas []overlay.Replica, err error) (changed boo
 	*w = watchResult{incomplete: err != nil, replicas: map[string]bool{}}
 	for _, r := range replicas {
 		addrs := slices.SortedFunc(slices.Values(r.Peer.Addrs), multiaddr.Multiaddr.Compare)
-		w.replicas[fmt.Sprintf("%s %s %q %s %s", r.ID, r.Peer.ID, r.Zone, addrs, r.URL)] = true
+		w.replicas[fmt.Sprintf("%s %s %q %d %s %s", r.ID, r.Peer.ID, r.Zone, r.Weight, addrs, r.URL)] = true
 	}
 	return before.replicas == nil || before.incomplete != w.incomplete || !maps.Equal(before.replicas, w.replicas)
 }

@@ -118,6 +118,7 @@ func (c *Call) serverOf(r env.Replica) *server {
 
 func (c *Call) describe(s *server, r env.Replica) {
 	s.zone = c.chooser.network.ZoneOf(r)
+	s.SetWeight(c.chooser.network.WeightOf(r))
 	if s.id == c.chooser.self {
 		return
 	}

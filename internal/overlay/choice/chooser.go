@@ -49,6 +49,7 @@ type Network interface {
 	// Measure probes a server; see env.MeasureRequest. It may report nothing.
 	Measure(server idspace.ID, optional bool, report func(rtt time.Duration, responds bool))
 	ZoneOf(env.Replica) string
+	WeightOf(env.Replica) int
 	IsConnected(env.Replica) bool
 	Avoided(app string, server idspace.ID, why replicas.Reason)
 }

@@ -26,6 +26,7 @@ func (n *fakeNetwork) ListAll(Target, func([]env.Replica))                 { n.f
 func (n *fakeNetwork) Measure(idspace.ID, bool, func(time.Duration, bool)) { n.probes++ }
 func (*fakeNetwork) ZoneOf(env.Replica) string                             { return "" }
 func (*fakeNetwork) IsConnected(env.Replica) bool                          { return true }
+func (*fakeNetwork) WeightOf(env.Replica) int                              { return wire.DefaultWeight }
 func (*fakeNetwork) Avoided(string, idspace.ID, replicas.Reason)           {}
 
 var (

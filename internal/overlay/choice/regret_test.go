@@ -98,6 +98,7 @@ func (p *player) Measure(server idspace.ID, _ bool, report func(time.Duration, b
 }
 
 func (p *player) ZoneOf(r env.Replica) string               { return p.Replicas[r.Server[0]].Zone() }
+func (p *player) WeightOf(r env.Replica) int                { return p.Replicas[r.Server[0]].Weight() }
 func (*player) IsConnected(env.Replica) bool                { return true }
 func (*player) Avoided(string, idspace.ID, replicas.Reason) {}
 
@@ -254,6 +255,9 @@ func TestRegretRegressions(t *testing.T) {
 func TestRegretAddsNoDistance(t *testing.T) {
 	for _, seed := range sizetest.Search(t, 0, sizetest.Of(4, 10, 50)) {
 		s := regret.Draw(seed, maxReplicas).WithDetours().WithoutFaults()
+		if seed%2 == 1 {
+			s = s.WithWeights()
+		}
 		synctest.Test(t, func(t *testing.T) {
 			if r := regret.Check(s, play); r.Added > time.Millisecond {
 				t.Errorf("seed %d: the choice adds %v; %v", seed, r.Added, s)

@@ -57,10 +57,14 @@ func (s *Selector) Choose(raced bool) (env.Choice, bool) {
 	return choice, true
 }
 
-// mayRace reports whether it is safe to leave the choice to the nodes on the way.
+// mayRace reports whether it is safe to leave the choice to the nodes on the way, which know
+// nothing of failures and ignore weights.
 func (s *Selector) mayRace(now time.Time) bool {
 	o := s.object
-	if now.Before(o.expires) && slices.ContainsFunc(o.servers, func(r env.Replica) bool { return s.serverOf(r).IsPoor() }) {
+	needsChoice := func(r env.Replica) bool {
+		return s.serverOf(r).IsPoor() || s.serverOf(r).Weight() != wire.DefaultWeight
+	}
+	if now.Before(o.expires) && slices.ContainsFunc(o.servers, needsChoice) {
 		o.skipRaceUntil = now.Add(listTTL)
 	}
 	return now.After(o.skipRaceUntil)
@@ -111,6 +115,9 @@ func (s *Selector) Refused(why wire.Refusal, byServer bool) {
 	}
 	s.chooser.mu.Lock()
 	defer s.chooser.mu.Unlock()
+	if s.racing && s.attempt == nil && s.object.inUse() { // The server of a copy may have a low weight.
+		s.listNearest(listInterval, time.Now())
+	}
 	s.endAttempt(result, time.Now())
 }
 

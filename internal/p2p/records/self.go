@@ -76,6 +76,24 @@ func (o *Self) SetTrusts(prefixes []byte) (changed bool, _ error) {
 	return true, o.sign()
 }
 
+// SetWeightOffset sets the node's weight, and reports whether it has changed.
+func (o *Self) SetWeightOffset(offset int32) (changed bool, _ error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.record.WeightOffset == offset {
+		return false, nil
+	}
+	o.record.WeightOffset = offset
+	return true, o.sign()
+}
+
+// Weight returns the node's weight.
+func (o *Self) Weight() int {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.record.Weight()
+}
+
 // SetCertificate replaces the admission certificate.
 func (o *Self) SetCertificate(c *wire.SignedRecord) error {
 	return o.update(func(r *wire.NodeRecord) { r.Admission = c })

@@ -7,7 +7,8 @@ import (
 )
 
 // A player may serve a share maxLoss of the calls less than the oracle. Its mean latency may be
-// twice the oracle's plus latencySlack, and it may send a share maxAbroad more to other zones.
+// twice the oracle's plus latencySlack, and it may send a share maxAbroad more to other zones, or
+// to replicas with weight 0.
 const (
 	maxLoss      = 0.05
 	latencySlack = 20 * time.Millisecond
@@ -45,7 +46,7 @@ func Check(s Scenario, play Player) Regret {
 			r.Added = max(r.Added, got.meanWay()-want.meanWay()*21/20)
 		}
 		isSlow := want.served > 0 && got.mean() > 2*want.mean()+latencySlack
-		strays := !s.limitsCapacity(phase) && float64(got.abroad-want.abroad) > maxAbroad*float64(s.Measured)
+		strays := !s.limitsCapacity(phase) && float64(max(got.abroad-want.abroad, got.drained-want.drained)) > maxAbroad*float64(s.Measured)
 		if loss > maxLoss || isSlow || strays {
 			r.Failure += fmt.Sprintf("phase %d: %v; the oracle: %v\n", phase, got, want)
 		}
@@ -63,7 +64,7 @@ func (s score) mean() time.Duration { return s.latency / time.Duration(max(s.ser
 func (s score) meanWay() time.Duration { return s.way / time.Duration(max(s.served, 1)) }
 
 func (s score) String() string {
-	return fmt.Sprintf("%d served in %v, %d of them outside the zone", s.served, s.mean().Round(ms), s.abroad)
+	return fmt.Sprintf("%d served in %v, %d of them outside the zone, %d with weight 0", s.served, s.mean().Round(ms), s.abroad, s.drained)
 }
 
 // Explain shrinks a scenario that fails, and describes the result.

@@ -28,7 +28,8 @@ func playOracle(w *World) {
 }
 
 // best returns the replica that is likeliest to serve a call, or -1 if none can. Among equally
-// likely ones, it takes the quickest of the preferred zone, or else the quickest.
+// likely ones, it avoids the weight 0, and then takes the quickest of the preferred zone, or else
+// the quickest.
 func (w *World) best(c Call, now time.Duration) int {
 	best, bestRank := -1, rank{hangs: 1}
 	for i, r := range w.Replicas {
@@ -37,6 +38,9 @@ func (w *World) best(c Call, now time.Duration) int {
 		}
 		b := w.behaviorOf(i, c, now+r.RTT/2)
 		next := rank{hangs: b.hangs, took: r.RTT + b.delay}
+		if r.Weight() == 0 {
+			next.drained = 1
+		}
 		if !w.isPreferred(i) {
 			next.abroad = 1
 		}
@@ -48,11 +52,13 @@ func (w *World) best(c Call, now time.Duration) int {
 }
 
 type rank struct {
-	hangs  float64
-	abroad int
-	took   time.Duration
+	hangs   float64
+	drained int
+	abroad  int
+	took    time.Duration
 }
 
 func (a rank) precedes(b rank) bool {
-	return cmp.Or(cmp.Compare(a.hangs, b.hangs), cmp.Compare(a.abroad, b.abroad), cmp.Compare(a.took, b.took)) < 0
+	return cmp.Or(cmp.Compare(a.hangs, b.hangs), cmp.Compare(a.drained, b.drained),
+		cmp.Compare(a.abroad, b.abroad), cmp.Compare(a.took, b.took)) < 0
 }

@@ -35,10 +35,14 @@ const (
 
 // A Replica is a server of some objects.
 type Replica struct {
-	RTT     time.Duration
-	Objects []int
-	Faults  []Fault // by phase
+	RTT          time.Duration
+	WeightOffset int // see Weight
+	Objects      []int
+	Faults       []Fault // by phase
 }
+
+// Weight returns the replica's weight.
+func (r Replica) Weight() int { return 100 + r.WeightOffset }
 
 // Zone returns the replica's zone, which depends on its distance.
 func (r Replica) Zone() string { return zones[r.RTT] }
@@ -104,6 +108,16 @@ func (s Scenario) WithDetours() Scenario {
 	}
 	next.Timeout = max(s.Timeout, 6*least)
 	next.makeFair()
+	return next
+}
+
+// WithWeights returns a copy of s in which about half of the replicas have other weights.
+func (s Scenario) WithWeights() Scenario {
+	rng := rand.New(rand.NewPCG(s.Seed, 5))
+	next := s.clone()
+	for i := range next.Replicas {
+		next.Replicas[i].WeightOffset = oneOf(rng, 0, 1, 10, 100, 100, 100, 100, 1000) - 100
+	}
 	return next
 }
 
@@ -207,7 +221,7 @@ func (s Scenario) String() string {
 	fmt.Fprintf(&b, "%d objects, work %v, tail %v; %d calls every %v, timeout %v, cancels %v, %d tries, prefers %q",
 		s.Objects, s.Work, s.Tail, s.Burst, time.Duration(s.Burst)*s.Interval, s.Timeout, s.Cancels, s.Tries, s.Prefer)
 	for _, r := range s.Replicas {
-		fmt.Fprintf(&b, "\n\t%5v away, objects %v: %q", r.RTT, r.Objects, r.Faults)
+		fmt.Fprintf(&b, "\n\t%5v away, weight %d, objects %v: %q", r.RTT, r.Weight(), r.Objects, r.Faults)
 	}
 	return b.String()
 }

@@ -20,6 +20,7 @@ type score struct {
 	served  int
 	latency time.Duration
 	way     time.Duration // the part of latency that is distance
+	drained int           // by a replica with weight 0
 	abroad  int           // outside the preferred zone
 }
 
@@ -89,6 +90,9 @@ func (w *World) Served(replica int, c Call, took time.Duration) {
 	s.served++
 	s.latency += took
 	s.way += w.Replicas[replica].RTT
+	if w.Replicas[replica].Weight() == 0 {
+		s.drained++
+	}
 	if !w.isPreferred(replica) {
 		s.abroad++
 	}
