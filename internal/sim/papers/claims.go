@@ -62,10 +62,16 @@ func joinsAreLogarithmic(runs []report.Report) ([]float64, bool) {
 }
 
 // nearNodeStretchIsLow judges only near pairs. Most pairs are far, and have a low stretch even
-// with random neighbors.
+// with random neighbors. The second run has those, and the others differ in their seeds.
 func nearNodeStretchIsLow(runs []report.Report) ([]float64, bool) {
-	with, without := runs[0].Lookups.StretchByDistance[nearBin].P50, runs[1].Lookups.StretchByDistance[nearBin].P50
-	return []float64{with, without}, below(with, NodeStretch)
+	var medians []float64
+	samples := 0
+	for _, r := range slices.Concat(runs[:1], runs[2:]) {
+		medians = append(medians, r.Lookups.StretchByDistance[nearBin].P50)
+		samples += r.Lookups.StretchByDistance[nearBin].Count
+	}
+	low, high := slices.Min(medians), slices.Max(medians)
+	return []float64{low, high, float64(samples), runs[1].Lookups.StretchByDistance[nearBin].P50}, low > 0 && high < NodeStretch
 }
 
 // proximityCutsLatency compares with the 24% that Bamboo gains by global sampling alone.
@@ -121,8 +127,8 @@ func kBPerS(r report.Report) (frames, wire float64) {
 	return r.Traffic.BytesPerNodeS / 1e3, r.Traffic.Wire.BytesPerNodeS / 1e3
 }
 
-// periodicSendsLess does not judge the lookups. Only frames occupy a simulated uplink, so a real
-// one of this capacity would lose the lookups of both strategies.
+// periodicSendsLess does not judge the lookups, because only frames occupy a simulated uplink. A
+// real one would also have to carry QUIC's costs, which the figures include.
 func periodicSendsLess(runs []report.Report) ([]float64, bool) {
 	frames, wire := kBPerS(runs[0])
 	reactiveFrames, reactiveWire := kBPerS(runs[1])

@@ -24,17 +24,17 @@ func tapestryExperiments() []Experiment {
 	}, {
 		Name:     "proximity",
 		Flags:    "--fast --nodes=400 --objects=0 --lookup-every=20ms --warmup=2m",
-		Variants: []string{"", "--without=proximity"},
+		Variants: []string{"", "--without=proximity", "--seed=2", "--seed=3"},
 		Claims: []Claim{{
 			Text: "The median stretch to a near node is about 3.", Source: "Tapestry §V",
-			Criterion: "below 3, for round trips",
-			format:    "%.2f, and %.1f without proximity",
+			Criterion: "below 3, for round trips with each of three seeds; simulated hops take no CPU time",
+			format:    "%.2f to %.2f in %.0f samples, and %.1f without proximity",
 			Plot:      PlotNodeStretch, test: nearNodeStretchIsLow,
 		}, {
 			Text: "Choosing near neighbors cuts latency by 24%, or by 42% for more traffic.", Source: "Bamboo, second-hand",
 			Criterion: "at least 24%, without churn",
 			format:    "median %.0f ms instead of %.0f",
-			Plot:      PlotLatency, test: proximityCutsLatency,
+			Plot:      PlotLatency, runs: []int{0, 1}, test: proximityCutsLatency,
 		}},
 	}, {
 		Name:     "objects",

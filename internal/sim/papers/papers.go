@@ -1,6 +1,6 @@
 // Package papers describes the experiments of JSAC [1] and Bamboo [4] as command lines of
 // "tapestry sim", and judges the papers' claims by the resulting reports. It runs nothing itself.
-// All experiments use the generated network and the default seed.
+// All experiments use the generated network.
 package papers
 
 import (

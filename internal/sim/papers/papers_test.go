@@ -50,7 +50,7 @@ func passing(e Experiment) []report.Report {
 	case "failures":
 		return []report.Report{event(664, 0), event(1245, 415)}
 	}
-	return []report.Report{sample(1000, 1), sample(1000, 2)}[:len(e.Variants)]
+	return []report.Report{sample(1000, 1), sample(1000, 2), sample(1000, 1), sample(1000, 1)}[:len(e.Variants)]
 }
 
 // defects lists changes to the passing reports. Each must fail its claim, and no other.
@@ -69,6 +69,7 @@ var defects = []struct {
 	{"handshakes that grow faster", "size", 1, func(r []report.Report) { r[1].Joins.HandshakeBytesMean *= 1.1 }},
 	{"a failed join", "size", 1, func(r []report.Report) { r[1].Joins.Failed = 1 }},
 	{"detours only to near nodes", "proximity", 0, func(r []report.Report) { r[0].Lookups.StretchByDistance[nearBin].P50 = 3.1 }},
+	{"detours with one seed", "proximity", 0, func(r []report.Report) { r[3].Lookups.StretchByDistance[nearBin].P50 = 3.1 }},
 	{"a gain of 23%", "proximity", 1, func(r []report.Report) { r[0].Lookups.LatencyMs.P50 = 154 }},
 	{"only raced messages are fast", "objects", 0, func(r []report.Report) { r[0].Locates.StretchOnceByDistance[farBin].P50 = 2.1 }},
 	{"only raced messages gain", "objects", 1, func(r []report.Report) { r[1].Locates.StretchOnceByDistance[nearBin].P90 = 3 }},
@@ -126,7 +127,7 @@ func TestEachCriterionCanHold(t *testing.T) {
 
 func TestClaimsDoNotHoldWithoutSamples(t *testing.T) {
 	for _, e := range Experiments() {
-		e.Judge([]report.Report{blank(100), blank(1000), blank(4000)}[:len(e.Variants)])
+		e.Judge([]report.Report{blank(100), blank(1000), blank(4000), blank(4000)}[:len(e.Variants)])
 		for _, c := range e.Claims {
 			if c.Holds {
 				t.Errorf("%s %s: holds", c.Text, c.Result)
