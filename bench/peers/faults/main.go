@@ -54,6 +54,7 @@ type situation struct {
 
 var situations = []situation{
 	{"all is well", 40, works, []time.Duration{near, far}},
+	{"all is well, 110 and 141 ms", 40, works, []time.Duration{110 * time.Millisecond, 141 * time.Millisecond}},
 	{"hangs, 1/s", 1, hangs, []time.Duration{near, far}},
 	{"hangs, 40/s", 40, hangs, []time.Duration{near, far}},
 	{"twice its capacity", 40, queues, []time.Duration{near, far}},

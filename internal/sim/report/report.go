@@ -118,8 +118,10 @@ type Locates struct {
 	DeliveredRatio       float64   `json:"delivered_ratio"` // of locates with a message: got a reply
 	WrongAbsent          int       `json:"wrong_absent"`
 	Unknown              int       `json:"unknown"`
-	NearestRatio         float64   `json:"nearest_ratio"`          // first-response mode returned the nearest replica
-	NearestMeasuredRatio float64   `json:"nearest_measured_ratio"` // measured mode returned the nearest replica
+	NearestRatio         float64   `json:"nearest_ratio"`               // first-response mode returned the nearest replica
+	NearestMeasuredRatio float64   `json:"nearest_measured_ratio"`      // measured mode returned the nearest replica
+	AddedMs              float64   `json:"added_ms,omitempty"`          // mean RTT of the first result, less that of the nearest
+	AddedMeasuredMs      float64   `json:"added_measured_ms,omitempty"` // the same in measured mode
 	FirstAnswerMs        Quantiles `json:"first_answer_ms"`
 	FirstMeasuredMs      Quantiles `json:"first_measured_ms"`     // until the first result in measured mode
 	DeliveryStretch      Quantiles `json:"delivery_stretch"`      // of a raced message, one way

@@ -93,6 +93,7 @@ func locateRows(w io.Writer, l report.Locates) {
 	termui.Rowf(w, "", "nearest server first in %s (%s with measured RTTs); first response %s",
 		percent(l.NearestRatio), percent(l.NearestMeasuredRatio), latencies(l.FirstAnswerMs))
 	if l.FirstMeasuredMs.P50 > 0 { // models do not measure servers
+		termui.Rowf(w, "", "the first server is %.1f ms farther than the nearest on average (%.1f ms with measured RTTs)", l.AddedMs, l.AddedMeasuredMs)
 		termui.Row(w, "", "first measured server "+latencies(l.FirstMeasuredMs))
 	}
 	termui.Rowf(w, "", "one-way stretch: raced %.2f (p90 %.2f), at most once %.2f (p90 %.2f)",
