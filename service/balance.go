@@ -15,7 +15,6 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/mux"
 	"github.com/tapestry-dolr/tapestry/locate/replicas"
-	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // ready reports whether the replica has a working session.
@@ -143,7 +142,7 @@ func (p *pool) settling() bool {
 		return false
 	}
 	best := all[0]
-	awaitsList := !p.resolved && (p.picker.Affinity || best.Weight() < wire.DefaultWeight)
+	awaitsList := !p.resolved && (p.picker.Affinity || best.Weight() < replicas.DefaultWeight)
 	return slices.ContainsFunc(all, func(r *replica) bool {
 		mayShare := best.Weight() == 0 || r.estimate <= replicas.EstimateLimit(best.estimate)
 		matters := p.picker.Affinity || (mayShare && r.Weight() != best.Weight())

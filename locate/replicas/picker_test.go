@@ -1,6 +1,7 @@
 package replicas
 
 import (
+	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -123,6 +124,62 @@ func TestNearMargins(t *testing.T) {
 			}
 			if !isNear(limit) || isNear(limit+1) {
 				t.Errorf("beside %v, active %v: the limit is not %v", c.best, active, limit)
+			}
+		}
+	}
+}
+
+// newWeighted returns a picker whose replicas are equally near.
+func newWeighted(weights ...int) *Picker[*model] {
+	p := &Picker[*model]{Policy: Default}
+	for id, weight := range weights {
+		p.Replicas = append(p.Replicas, &model{id: id})
+		p.Replicas[id].SetWeight(weight)
+	}
+	return p
+}
+
+func anyModel(*model) bool { return true }
+
+func TestWeightsHoldUnderLoadAndWithAffinity(t *testing.T) {
+	const calls = 20_000
+	weights := []int{1, 0, 99, 100, 100, 700}
+	rng := rand.New(rand.NewPCG(1, 0))
+	busy := newWeighted(weights...) // Its calls never end.
+	for name, picker := range map[string]func() *Picker[*model]{
+		"load": func() *Picker[*model] { return busy },
+		"affinity": func() *Picker[*model] {
+			p := newWeighted(weights...)
+			p.Affinity = true
+			for _, m := range p.Replicas {
+				m.Score = rng.Uint64()
+			}
+			return p
+		},
+	} {
+		rng = rand.New(rand.NewPCG(1, 0))
+		got := make([]float64, len(weights))
+		for range calls {
+			m, _ := picker().Pick(Call{}, rng, anyModel)
+			got[m.id]++
+		}
+		for id, weight := range weights {
+			if want := float64(calls*weight) / 1000; math.Abs(got[id]-want) > 5*math.Sqrt(want) {
+				t.Errorf("%s: the weight %d has got %v of %d calls", name, weight, got[id], calls)
+			}
+		}
+	}
+}
+
+func TestWeightZeroEndsAffinityAndTakesNoSpill(t *testing.T) {
+	for _, affinity := range []bool{false, true} {
+		p, rng := newWeighted(100, 100), rand.New(rand.NewPCG(1, 0))
+		p.Affinity, p.SpillAt = affinity, 1
+		first, _ := p.Pick(Call{}, rng, anyModel)
+		first.SetWeight(0)
+		for range 10 {
+			if m, _ := p.Pick(Call{}, rng, anyModel); m == first {
+				t.Fatalf("affinity %v: the replica with weight 0 has got a call", affinity)
 			}
 		}
 	}

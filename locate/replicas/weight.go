@@ -4,19 +4,20 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
-
-	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
+
+// DefaultWeight is the weight of a replica whose node has set none.
+const DefaultWeight = 100
 
 // drained is the Reason of a replica with weight 0. Picker.Avoided is not told of it.
 const drained Reason = "drained"
 
 // Weight returns the replica's share of the calls, relative to those that are equally near and
-// good. It is wire.DefaultWeight until SetWeight is called.
-func (s *State) Weight() int { return wire.DefaultWeight + s.weightOffset }
+// good. It is DefaultWeight until SetWeight is called.
+func (s *State) Weight() int { return DefaultWeight + s.weightOffset }
 
 // SetWeight sets the weight. With 0, the replica gets calls only if no other works.
-func (s *State) SetWeight(weight int) { s.weightOffset = weight - wire.DefaultWeight }
+func (s *State) SetWeight(weight int) { s.weightOffset = weight - DefaultWeight }
 
 // avoidDrained passes over the replicas with weight 0 if another one works, however far it is.
 func (all estimates) avoidDrained() {
