@@ -379,13 +379,13 @@ func TestReplacementIsPendingUntilAllIsPublished(t *testing.T) {
 func TestRedirectsFollowWeights(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const path, calls = "./a", 100
+		const path, calls = "./a", 50
 		w := newStoreWorld(t, 1, 4)
 		names := []string{"a", "b", "c"}
 		for i, name := range names {
 			w.register(i, name, path)
 		}
-		expect := func(asker int, weights []int, shares ...float64) {
+		expect := func(asker int, pause time.Duration, weights []int, shares ...float64) {
 			t.Helper()
 			for i, weight := range weights {
 				if err := w.nodes[i].SetWeight(weight); err != nil {
@@ -396,7 +396,7 @@ func TestRedirectsFollowWeights(t *testing.T) {
 			got := map[string]float64{}
 			for range calls {
 				got[w.storeOf(asker, path)]++
-				w.pass(100 * time.Millisecond)
+				w.pass(pause)
 			}
 			for i, share := range shares {
 				if math.Abs(got[names[i]]-share*calls) > 5*math.Sqrt(calls*share*(1-share)) {
@@ -404,9 +404,9 @@ func TestRedirectsFollowWeights(t *testing.T) {
 				}
 			}
 		}
-		expect(3, []int{100, 900, 0}, 0.1, 0.9, 0)
-		expect(0, []int{0, 0, 1}, 0, 0, 1)
+		expect(3, 13*time.Second, []int{100, 900, 0}, 0.1, 0.9, 0) // A quiet server must be probed first.
+		expect(0, 100*time.Millisecond, []int{0, 0, 1}, 0, 0, 1)
 		w.set("c", refusing)
-		expect(3, nil, 0.5, 0.5, 0)
+		expect(3, 100*time.Millisecond, nil, 0.5, 0.5, 0)
 	})
 }

@@ -228,6 +228,11 @@ func (p *prober) forget(e env.Env, a *lookup) {
 
 func (a *lookup) hasChoice() bool { return len(a.found) > 1 }
 
+// hasWeights reports whether the servers differ in their weights.
+func (a *lookup) hasWeights() bool {
+	return slices.ContainsFunc(a.found, func(r *replica) bool { return r.node.Weight() != a.found[0].node.Weight() })
+}
+
 // streamLocal delivers the live servers that no other can meaningfully beat, if the caller has set
 // Early. It probes those that appear to be that near, but are not known to be alive.
 func (p *prober) streamLocal(e env.Env, a *lookup) {
@@ -242,12 +247,17 @@ func (p *prober) streamLocal(e env.Env, a *lookup) {
 	slices.SortFunc(a.found, byRTT)
 	localRTT := a.site.view.LocalRTT()
 	bestMatch, _ := a.zone().match(a.Zone)
+	isLocal := func(r *replica) bool {
+		return !r.streamed && !r.dead && !r.reportedDead && r.match >= bestMatch && r.RTT <= localRTT
+	}
+	// A caller that chooses by weight must get the servers together.
+	waits := a.hasWeights() && slices.ContainsFunc(a.found, func(r *replica) bool { return isLocal(r) && (r.probing || r.needsProbe()) })
 	var local []env.Replica
 	for _, r := range a.found {
-		if r.streamed || r.dead || r.reportedDead || r.match < bestMatch || r.RTT > localRTT {
+		if !isLocal(r) {
 			continue
 		}
-		if r.Measured {
+		if r.Measured && !waits {
 			r.streamed = true
 			local = append(local, r.Replica)
 		} else if a.phase == gathering && r.needsProbe() && !p.isKnownUnreachable(r) && len(a.probes.servers) < maxMeasured {
