@@ -51,6 +51,8 @@ type rootCheck struct {
 func (r *Router) checkRoot(e env.Env, m *wire.Routed) rootCheck {
 	const unsure = wire.Refusal_REFUSAL_UNSURE
 	switch {
+	case m.Within() > 0: // The reply of a local root claims nothing.
+		return rootCheck{}
 	case !r.Active():
 		return rootCheck{why: wire.Refusal_REFUSAL_NOT_JOINED}
 	case wire.ID(m.Key) == r.tables.Self && !slices.Contains(wire.IDs(m.Excluded), r.tables.Self):

@@ -31,6 +31,9 @@ func (h hopSelector) step(key idspace.ID, skip surrogate.Skip) surrogate.Hop {
 
 // nextHop returns the next hop of m, skipping the nodes in tried.
 func (h hopSelector) nextHop(m *wire.Routed, tried []idspace.ID) surrogate.Hop {
+	if m.Within() > 0 {
+		return h.nearbyHop(m, tried)
+	}
 	return h.step(h.target(m), surrogate.Skip{Excluded: wire.IDs(m.Excluded), Tried: tried})
 }
 

@@ -162,7 +162,8 @@ func (j *joining) shouldHold(v inbound) bool {
 // instead of serving it. Without such forwarding, two nodes that join concurrently would wait for
 // each other.
 func (j *joining) shouldProxy(m *wire.Routed, from idspace.ID) bool {
-	return !j.tables.Phase.Joined() && from != j.tables.Self && len(j.proxies) > 0 && !slices.Contains(wire.IDs(m.Excluded), j.tables.Self)
+	return !j.tables.Phase.Joined() && from != j.tables.Self && len(j.proxies) > 0 && m.Within() == 0 &&
+		!slices.Contains(wire.IDs(m.Excluded), j.tables.Self)
 }
 
 // viaProxy returns the outgoing request and the next hop for a request that this joining node

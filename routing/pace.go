@@ -209,7 +209,7 @@ func (p *pacer) admit(e env.Env, t *transit, app string) admission {
 	case isOpen || p.belowShare(app):
 		p.onSent(t.msg.Call, app, e.Now())
 		return admitted
-	case p.staysInSite(t): // It does not wait behind those that cross the site's uplink.
+	case p.staysInSite(t), staysInRegion(t.msg): // It does not wait behind those that cross the uplink.
 		return admitted
 	case len(p.queue) >= maxQueue || (len(p.queue) > 0 && e.Now().Sub(p.queue[0].since) > maxQueueWait):
 		return rejected

@@ -221,6 +221,9 @@ func describeRouted(m *Routed) string {
 	if len(m.Excluded) > 0 {
 		b.WriteString(" without=" + shortIDs(m.Excluded))
 	}
+	if m.WithinUs > 0 {
+		fmt.Fprintf(&b, " within=%v", m.Within())
+	}
 	if m.AwaitedMs > 0 {
 		fmt.Fprintf(&b, " awaited=%dms", m.AwaitedMs)
 	}

@@ -1,6 +1,10 @@
 package wire
 
-import "google.golang.org/protobuf/proto"
+import (
+	"time"
+
+	"google.golang.org/protobuf/proto"
+)
 
 // Kind identifies the type of a link message. Its value is the message's field number in Frame.
 type Kind uint8
@@ -154,8 +158,19 @@ func (m *Routed) Copy() *Routed {
 		HopsLeft: m.HopsLeft, DeadlineMs: m.DeadlineMs, Exact: m.Exact, Excluded: m.Excluded,
 		Explain: m.Explain, Notes: m.Notes, Reply: m.Reply, Trail: m.Trail, Refusal: m.Refusal, SpentUs: m.SpentUs,
 		Resent: m.Resent, Follow: m.Follow, RetryAfterMs: m.RetryAfterMs, Limit: m.Limit, Routers: m.Routers,
-		AwaitedMs: m.AwaitedMs,
+		AwaitedMs: m.AwaitedMs, WithinUs: m.WithinUs,
 	}
+}
+
+// MaxWithin is the highest value of Routed.Within.
+const MaxWithin = time.Minute
+
+// Within returns the highest RTT of the links that m may take, or 0 if it may take any.
+func (m *Routed) Within() time.Duration {
+	if m.BodyKind != BodyKind_BODY_LOCATE {
+		return 0
+	}
+	return time.Duration(min(m.WithinUs, uint64(MaxWithin/time.Microsecond))) * time.Microsecond
 }
 
 // HandlersBusy reports whether m is a refusal by a destination that is handling too many messages

@@ -4401,7 +4401,10 @@ type Routed struct {
 	Routers []byte `protobuf:"bytes,21,opt,name=routers,proto3" json:"routers,omitempty"`
 	// Requests forwarded by joining nodes: how much longer those nodes will wait for the reply before
 	// they become members; 0 if none is waiting.
-	AwaitedMs     uint32 `protobuf:"varint,22,opt,name=awaited_ms,json=awaitedMs,proto3" json:"awaited_ms,omitempty"`
+	AwaitedMs uint32 `protobuf:"varint,22,opt,name=awaited_ms,json=awaitedMs,proto3" json:"awaited_ms,omitempty"`
+	// Requests with BODY_LOCATE: if not 0, the request takes only links of at most this round-trip
+	// time, and the reply lists only servers that are as near to its sender.
+	WithinUs      uint64 `protobuf:"varint,23,opt,name=within_us,json=withinUs,proto3" json:"within_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4586,6 +4589,13 @@ func (x *Routed) GetRouters() []byte {
 func (x *Routed) GetAwaitedMs() uint32 {
 	if x != nil {
 		return x.AwaitedMs
+	}
+	return 0
+}
+
+func (x *Routed) GetWithinUs() uint64 {
+	if x != nil {
+		return x.WithinUs
 	}
 	return 0
 }
@@ -5193,7 +5203,9 @@ type Locate struct {
 	// With trusting: the requester expects to have the node records, so names suffice.
 	HasRecords bool `protobuf:"varint,18,opt,name=has_records,json=hasRecords,proto3" json:"has_records,omitempty"`
 	// With fresh: any node on the path whose copy of the list is current may answer for the root.
-	OrSuccessor   bool `protobuf:"varint,19,opt,name=or_successor,json=orSuccessor,proto3" json:"or_successor,omitempty"`
+	OrSuccessor bool `protobuf:"varint,19,opt,name=or_successor,json=orSuccessor,proto3" json:"or_successor,omitempty"`
+	// With Routed.within_us: the receiver asks its nearby neighbors on behalf of the requester.
+	AskNearby     bool `protobuf:"varint,21,opt,name=ask_nearby,json=askNearby,proto3" json:"ask_nearby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5357,6 +5369,13 @@ func (x *Locate) GetHasRecords() bool {
 func (x *Locate) GetOrSuccessor() bool {
 	if x != nil {
 		return x.OrSuccessor
+	}
+	return false
+}
+
+func (x *Locate) GetAskNearby() bool {
+	if x != nil {
+		return x.AskNearby
 	}
 	return false
 }
@@ -8368,7 +8387,7 @@ const file_wire_proto_rawDesc = "" +
 	"\n" +
 	"latency_us\x18\x05 \x01(\x04R\tlatencyUs\x12\x14\n" +
 	"\x05proof\x18\x06 \x01(\fR\x05proof\x12\x14\n" +
-	"\x05under\x18\a \x01(\rR\x05under\"\x94\x05\n" +
+	"\x05under\x18\a \x01(\rR\x05under\"\xb1\x05\n" +
 	"\x06Routed\x12\x12\n" +
 	"\x04call\x18\x01 \x01(\x06R\x04call\x12\x0e\n" +
 	"\x02tx\x18\x02 \x01(\x06R\x02tx\x12\x10\n" +
@@ -8394,7 +8413,8 @@ const file_wire_proto_rawDesc = "" +
 	"\x05limit\x18\x14 \x01(\x0e2\x17.tapestry.wire.v1.LimitR\x05limit\x12\x18\n" +
 	"\arouters\x18\x15 \x01(\fR\arouters\x12\x1d\n" +
 	"\n" +
-	"awaited_ms\x18\x16 \x01(\rR\tawaitedMs\"`\n" +
+	"awaited_ms\x18\x16 \x01(\rR\tawaitedMs\x12\x1b\n" +
+	"\twithin_us\x18\x17 \x01(\x04R\bwithinUs\"`\n" +
 	"\x03Ack\x12\x0e\n" +
 	"\x02tx\x18\x01 \x01(\x06R\x02tx\x12\x12\n" +
 	"\x04busy\x18\x02 \x01(\bR\x04busy\x12\x1b\n" +
@@ -8432,7 +8452,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x05pulse\x18\a \x01(\v2\x17.tapestry.wire.v1.PulseR\x05pulse\"Z\n" +
 	"\fPublishReply\x12'\n" +
 	"\x0fheld_generation\x18\x01 \x01(\x04R\x0eheldGeneration\x12!\n" +
-	"\fheld_counter\x18\x02 \x01(\x04R\vheldCounter\"\xbc\x03\n" +
+	"\fheld_counter\x18\x02 \x01(\x04R\vheldCounter\"\xdb\x03\n" +
 	"\x06Locate\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\fR\x04guid\x12\x10\n" +
 	"\x03app\x18\x02 \x01(\tR\x03app\x12\x12\n" +
@@ -8454,7 +8474,9 @@ const file_wire_proto_rawDesc = "" +
 	"\btrusting\x18\x11 \x01(\bR\btrusting\x12\x1f\n" +
 	"\vhas_records\x18\x12 \x01(\bR\n" +
 	"hasRecords\x12!\n" +
-	"\for_successor\x18\x13 \x01(\bR\vorSuccessor\"\xe5\x03\n" +
+	"\for_successor\x18\x13 \x01(\bR\vorSuccessor\x12\x1d\n" +
+	"\n" +
+	"ask_nearby\x18\x15 \x01(\bR\taskNearby\"\xe5\x03\n" +
 	"\vLocateReply\x12:\n" +
 	"\breplicas\x18\x01 \x03(\v2\x1e.tapestry.wire.v1.FoundReplicaR\breplicas\x12\x16\n" +
 	"\x06silent\x18\x02 \x01(\fR\x06silent\x12\x19\n" +
