@@ -73,6 +73,8 @@
 //     the rest of the overlay (docs/library/calls.md#absent-or-unknown). The object may or may not
 //     exist.
 //
+// A lookup with [Within] asks only nearby nodes, and fails with [ErrNotNearby] instead.
+//
 // # Messages
 //
 // RouteToObject and RouteToNode deliver a message at most once. If the sender cannot tell whether

@@ -18,6 +18,9 @@ var (
 	// ErrNotFound means that the object's roots agree that it has no server. If the last server became
 	// unresponsive, the error is also a [*SilentError].
 	ErrNotFound = overlay.ErrNotFound
+	// ErrNotNearby means that a call with [Within] or [OnlyWithin] has found no server that near. It
+	// does not match ErrNotFound, because the roots were not asked.
+	ErrNotNearby = overlay.ErrNotNearby
 	// ErrUnknown means that too few of the responsible nodes replied to give a definite result, or
 	// that they may be cut off from the rest of the overlay
 	// (docs/library/calls.md#absent-or-unknown). After a lookup, the object may or may not exist;

@@ -1,6 +1,7 @@
 package tapestry
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -49,7 +50,8 @@ type SendOption func(*sendOptions)
 // sendOptions holds the values set by SendOptions.
 type sendOptions struct {
 	raced bool
-	zone  *LocateOption // nil without a zone option; a pointer keeps the struct comparable
+	// These are nil without their options. Pointers keep the struct comparable.
+	zone, within *LocateOption
 }
 
 // PreferZone sends the message to a server whose zone best matches label, even if another is
@@ -62,15 +64,22 @@ func OnlyZone(label string) SendOption {
 	return func(s *sendOptions) { s.zone = new(LocalOnly(label)) }
 }
 
+// OnlyWithin sends the message only to a server within the round-trip time rtt, or fails with
+// [ErrNotNearby]. It is [Within] for messages.
+func OnlyWithin(rtt time.Duration) SendOption {
+	return func(s *sendOptions) { s.within = new(Within(rtt)) }
+}
+
 // Raced sends one copy of the message toward each root of the object concurrently. Each copy goes
 // to the nearest server known along its route, and the first reply wins. This is the fastest way to
 // deliver a message, but the message must be idempotent.
 //
 // In about a quarter of calls, more than one server receives the message. Each receives it once,
 // unless no reply arrives within 1.5 s and the message is resent. The [Delivery] does not include
-// the server's addresses. Raced cannot be combined with a zone option. A race ignores weights, so a
-// server with less than the default weight refuses it. A farther one may then win, until repeated
-// calls have learned the weights and go to one server each.
+// the server's addresses. Raced cannot be combined with a zone option or [OnlyWithin].
+//
+// A race ignores weights, so a server with less than the default weight refuses it. A farther one
+// may then win, until repeated calls have learned the weights and go to one server each.
 //
 // The message has no single recipient, so the members on its routes can read it and its reply.
 func Raced() SendOption { return func(s *sendOptions) { s.raced = true } }
@@ -105,16 +114,18 @@ func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []b
 		o(&s)
 	}
 	req := &env.SendRequest{Key: g, Raced: s.raced, App: string(app), Payload: payload}
-	if s.zone != nil {
-		if s.raced {
-			return Delivery{}, &OpError{Op: op, ID: g, Err: fmt.Errorf("%w: a zone option cannot be combined with Raced", ErrOption)}
+	for _, option := range [...]*LocateOption{s.zone, s.within} {
+		if option == nil {
+			continue
 		}
-		l, err := n.lookupOf(op, g, *s.zone)
+		if s.raced {
+			return Delivery{}, &OpError{Op: op, ID: g, Err: fmt.Errorf("%w: a zone option or OnlyWithin cannot be combined with Raced", ErrOption)}
+		}
+		l, err := n.lookupOf(op, g, *option)
 		if err != nil {
 			return Delivery{}, err
 		}
-		req.Zone = l.Zone
-		req.Local = l.Local
+		req.Zone, req.Local, req.Within = cmp.Or(req.Zone, l.Zone), req.Local || l.Local, l.Within
 	}
 	return n.send(ctx, func() (overlay.Delivery, error) { return overlayOf(n).SendToObject(ctx, req) })
 }
@@ -154,7 +165,7 @@ func (n *Node) Query(ctx context.Context, key ID, app AppID, payload []byte) (De
 // By default the server comes from the first lookup reply, which nearly always contains the nearest
 // one. With [Prefer], [LocalOnly], [Limit], [All] or [Fresh], OpenStream first completes a lookup
 // like [Node.LocateObject], which takes several times as long. Repeated streams to an object need
-// no lookup, unless they have other options than a zone.
+// no lookup, unless they have other options than a zone and [Within].
 //
 // OpenStream chooses among the servers as [Node.RouteToObject] does. A stream counts against its
 // server if it misses a deadline, and is closed before the server has sent a byte.

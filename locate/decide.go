@@ -37,6 +37,8 @@ const (
 	answerFound
 	answerAbsent
 	answerUnknown
+	answerNotNearby
+	answerBusy
 )
 
 // evidence is what a lookup has learned.
@@ -52,6 +54,7 @@ type evidence struct {
 	likelyAbsent  bool // a holder or root has none, so the closest nodes are queried together
 	awaitsReports bool // the object is absent, and only expectsReports delays the result
 	lastRoots     patience
+	nearby        nearbyState
 }
 
 // patience is the state of the wait for the remaining roots when a quorum has no pointer.
@@ -122,6 +125,8 @@ func (s situation) afterReply() step {
 	listed := s.request.Goal == env.GoalRootList && hasServer && s.replies(somePointer) >= s.cfg.overlap()
 	reportsAreIn := s.awaitsReports && !s.expectsReports()
 	switch {
+	case s.request.Within > 0:
+		return s.afterNearbyReply()
 	case !hasServer && (reportsAreIn || s.retryIsUseless()):
 		return conclude
 	case s.isMiss() && (s.count((*rootState).isSilent) == 0 || s.lastRoots == waitedForLast):
@@ -152,7 +157,7 @@ func (s situation) afterTimeout(congested bool) step {
 		return wait
 	case s.phase == gathering:
 		return measure
-	case len(s.found) == 0 && !congested:
+	case len(s.found) == 0 && !congested && s.request.Within == 0:
 		return askClosestNodes
 	}
 	return wait
@@ -164,6 +169,8 @@ func (s situation) conclusion(hadPointer bool) step {
 	switch {
 	case len(s.found) > 0:
 		return answerFound
+	case s.request.Within > 0:
+		return s.withoutNearbyServer()
 	case s.deferring && !s.expired:
 		return askOtherRoots
 	case !s.request.Fresh && !s.expired && s.doubt != absence.Alone && s.doubt != absence.Isolated:

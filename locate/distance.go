@@ -13,9 +13,10 @@ import (
 // requester describes the node that is looking up an object, for ranking servers by their distance
 // to that node.
 type requester struct {
-	coord wire.Coord
-	spent time.Duration // sum of the link RTTs on the path from the requester to this node
-	zone  zone
+	coord  wire.Coord
+	spent  time.Duration // sum of the link RTTs on the path from the requester to this node
+	zone   zone
+	within time.Duration // see nearby.go
 
 	wantsVariety bool // see vary.go
 }

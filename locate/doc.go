@@ -27,6 +27,7 @@
 // These files are additions to the paper:
 //   - plan.go: the nearest node that has the whole list is asked first, and so are nearby nodes.
 //   - local.go: a server in the requester's site is preferred, and is reported at once.
+//   - nearby.go: a lookup with Within asks only nearby nodes, and no root.
 //   - measure.go: the requester waits briefly for more replies, and probes the best few servers.
 //   - nearest.go: by default it dials only those that can be the nearest, and yields that early.
 //   - unreachable.go: a server that fails its probe is dead only if no route reaches it either.

@@ -248,7 +248,7 @@ func (p *prober) streamLocal(e env.Env, a *lookup) {
 	localRTT := a.site.view.LocalRTT()
 	bestMatch, _ := a.zone().match(a.Zone)
 	isLocal := func(r *replica) bool {
-		return !r.streamed && !r.dead && !r.reportedDead && r.match >= bestMatch && r.RTT <= localRTT
+		return !r.streamed && !r.dead && !r.reportedDead && r.match >= bestMatch && r.RTT <= localRTT && !a.isBeyond(r)
 	}
 	// A caller that chooses by weight must get the servers together.
 	waits := a.hasWeights() && slices.ContainsFunc(a.found, func(r *replica) bool { return isLocal(r) && (r.probing || r.needsProbe()) })

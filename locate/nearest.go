@@ -98,7 +98,7 @@ func (r *replica) probeRTTs() time.Duration {
 // nearestMeasured returns the best of the measured servers, or nil.
 func (a *lookup) nearestMeasured() (best *replica) {
 	for _, r := range a.found {
-		if r.Measured && (best == nil || compareReplicas(r, best) < 0) {
+		if r.Measured && !a.isBeyond(r) && (best == nil || compareReplicas(r, best) < 0) {
 			best = r
 		}
 	}

@@ -117,3 +117,5 @@ func (p *place) Reaches(id idspace.ID) (by idspace.ID) {
 	}
 	return by
 }
+
+func (p *place) Nearby(time.Duration) []idspace.ID { return nil }

@@ -129,7 +129,7 @@ func (pl planner) siteOf(a *lookup) siteState {
 		return siteState{}
 	}
 	node := pl.view.SiteNode(pl.cfg.saltedKey(a.GUID, nearSalt))
-	if _, healthy := pl.links.Heard(node); !healthy || node == pl.cfg.Self {
+	if _, healthy := pl.links.Heard(node); !healthy || node == pl.cfg.Self || a.Within > 0 {
 		return siteState{view: pl.view}
 	}
 	return siteState{view: pl.view, node: node, awaited: true}

@@ -39,7 +39,7 @@ func (ls *lookups) startLookup(e env.Env, m *env.LocateRequest) *lookup {
 // checkLocalStore adds the pointers stored at this node to a lookup's results, and returns them.
 func (ls *lookups) checkLocalStore(e env.Env, a *lookup) []offer {
 	ls.placement.Sought(e, a.key)
-	here := requester{coord: wire.CoordIn(ls.links.Coord()), zone: a.zone(), wantsVariety: a.Goal.IsPaged() && !a.Fresh}
+	here := requester{coord: wire.CoordIn(ls.links.Coord()), zone: a.zone(), within: a.Within, wantsVariety: a.Goal.IsPaged() && !a.Fresh}
 	stored := ls.responder.nearest(e, a.key, here, wire.MaxFound)
 	for _, o := range stored {
 		ls.collector.addStored(a, o, e.Now())

@@ -29,6 +29,8 @@ func unpackReply(e env.Env, r *wire.Routed, known knownReplicas) (m *wire.Locate
 // onOtherReply handles the reply to a query that was meant for one node, and not for a root.
 func (ls *lookups) onOtherReply(e env.Env, q query, r *wire.Routed) {
 	switch m, ok := unpackReply(e, r, q.known); {
+	case q.lookup.Within > 0:
+		ls.onNearbyReply(e, q.lookup, r, m, r.Refusal)
 	case q.lookup.Goal == env.GoalPoll:
 		ls.onPollReply(e, q.lookup, r, m)
 	case ok:
@@ -98,7 +100,7 @@ func (ls *lookups) onUnsure(e env.Env, q query, r *wire.Routed, why absence.Doub
 
 // hasLiveServer reports whether the lookup has found a server that no node has reported dead.
 func (a *lookup) hasLiveServer() bool {
-	return slices.ContainsFunc(a.found, func(r *replica) bool { return !r.reportedDead })
+	return slices.ContainsFunc(a.found, func(r *replica) bool { return !r.reportedDead && !a.isBeyond(r) })
 }
 
 // via returns the path to the node that sent reply r, or nil if this node sent it.
@@ -120,7 +122,10 @@ func (ls *lookups) closeCalls(e env.Env, at *rootState) {
 // onLost handles a query that could not be sent. The query is normally retried on timeout. The
 // lookup ends instead if this node is not a member, or if congestion has blocked the queries to all
 // roots. REFUSAL_UNSURE means that this node is the root but may not reply as root.
-func (ls *lookups) onLost(e env.Env, q query, why wire.Refusal) {
+func (ls *lookups) onLost(e env.Env, q query, r *wire.Routed, why wire.Refusal) {
+	if q.lookup.Within > 0 {
+		ls.onNearbyReply(e, q.lookup, r, nil, why)
+	}
 	if q.holder {
 		ls.endDeferral(e, q.lookup)
 	}

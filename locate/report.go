@@ -22,7 +22,7 @@ func (ls *lookups) streamReplicas(e env.Env, a *lookup) {
 	slices.SortFunc(a.found, compareFirstResponse)
 	a.varyFound(e)
 	for _, r := range a.found {
-		if !r.streamed {
+		if !r.streamed && !a.isBeyond(r) {
 			r.streamed, r.Suspect = true, r.reportedDead
 			some = append(some, r.Replica)
 		}

@@ -19,6 +19,7 @@ const (
 	timerLastRoots
 	timerPostponed
 	timerNearest // see watchNearest
+	timerNearby  // see askNearby
 )
 
 func setTimer(e env.Env, what uint8, call env.Call, at mono.Time) {

@@ -57,6 +57,10 @@ type routedProbe struct {
 // probeThroughOverlay routes a query to the ID of r's server. It is not retried. The lookup may
 // have finished when probeThroughOverlay returns.
 func (p *prober) probeThroughOverlay(e env.Env, a *lookup, r *replica) {
+	if a.Within > 0 { // The route may leave the region.
+		p.endProbe(e, a, r)
+		return
+	}
 	call := env.Call(e.Rand().Uint64())
 	a.probes.calls = append(a.probes.calls, call)
 	p.routed[call] = routedProbe{a, r}

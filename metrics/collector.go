@@ -114,7 +114,7 @@ var table = []metric{
 	labeled("dropped_messages_total", "Messages dropped, by reason.", "reason", func(s *tapestry.Status) map[string]uint64 { return s.Dropped }),
 	labeled("faults_total", "Violations of the protocol by other nodes, by kind.", "fault", func(s *tapestry.Status) map[string]uint64 { return s.Faults }),
 	labeled("host_limits_hit_total", "How often a limit of the libp2p host was reached, by limit.", "limit", func(s *tapestry.Status) map[string]uint64 { return s.Limits }),
-	labeled("lookups_total", "Lookups of objects, by result: found, absent, unknown or failed.", "result", func(s *tapestry.Status) map[string]uint64 { return s.Lookups }),
+	labeled("lookups_total", "Lookups of objects, by result: found, absent, not_nearby, unknown or failed.", "result", func(s *tapestry.Status) map[string]uint64 { return s.Lookups }),
 	counter("routing_failures_total", "Calls of the libp2p and HTTP routing interfaces that had no definite result despite retries.", func(s *tapestry.Status) uint64 { return s.RoutingFailures }),
 	counter("slowed_messages_total", "Messages delayed because one node had sent too many messages or signatures.", func(s *tapestry.Status) uint64 { return s.Slowed }),
 }

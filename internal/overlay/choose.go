@@ -20,12 +20,14 @@ import (
 type chooserNetwork struct{ *Node }
 
 func (n chooserNetwork) List(t choice.Target, report func([]env.Replica)) {
-	n.Spawn(func(ctx context.Context) { report(n.listAtRoots(ctx, t.Object, Lookup{Zone: t.Zone, Local: t.Local})) })
+	n.Spawn(func(ctx context.Context) {
+		report(n.listAtRoots(ctx, t.Object, Lookup{Zone: t.Zone, Local: t.Local, Within: t.Within}))
+	})
 }
 
 func (n chooserNetwork) ListAll(t choice.Target, report func([]env.Replica)) {
 	n.Spawn(func(ctx context.Context) {
-		found, _ := n.Locate(ctx, t.Object, Lookup{All: true, Limit: wire.MaxServers, Zone: t.Zone, Local: t.Local})
+		found, _ := n.Locate(ctx, t.Object, Lookup{All: true, Limit: wire.MaxServers, Zone: t.Zone, Local: t.Local, Within: t.Within})
 		report(found)
 	})
 }
@@ -37,7 +39,7 @@ func (n chooserNetwork) Poll(t choice.Target, known []env.Replica, turn uint, ti
 		out, err := n.P2P.Do(ctx, func(c env.Call, until mono.Time) env.Local {
 			return &env.LocateRequest{
 				Call: c, GUID: t.Object.GUID, App: t.Object.App, Deadline: until, Goal: env.GoalPoll, Known: known, Turn: turn,
-				ForMessage: true, Zone: t.Zone, Local: t.Local,
+				ForMessage: true, Zone: t.Zone, Local: t.Local, Within: t.Within,
 			}
 		})
 		if err != nil {
@@ -54,7 +56,7 @@ func (n *Node) listAtRoots(ctx context.Context, key pointers.Key, l Lookup) []en
 	out, err := n.Do(ctx, "locate", key.GUID, func(c env.Call, until mono.Time) env.Local {
 		return &env.LocateRequest{
 			Call: c, GUID: key.GUID, App: key.App, Deadline: until, Goal: env.GoalRootList, ForMessage: true,
-			Zone: l.Zone, Local: l.Local, Without: l.Without,
+			Zone: l.Zone, Local: l.Local, Within: l.Within, Without: l.Without,
 		}
 	})
 	if err != nil {

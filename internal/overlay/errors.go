@@ -22,6 +22,7 @@ import (
 // The errors of calls. The root package re-exports and documents them.
 var (
 	ErrNotFound        = errors.New("no such object")
+	ErrNotNearby       = errors.New("no server found nearby")
 	ErrUnknown         = errors.New("the object's roots could not be asked")
 	ErrNotJoined       = errors.New("not a member of an overlay")
 	ErrLeft            = fmt.Errorf("%w: the node has left", ErrNotJoined)
@@ -258,6 +259,7 @@ func payloadError(payload []byte) error {
 // statusErrors maps the status of a failed core request to its error.
 var statusErrors = map[env.Status]error{
 	env.Absent:         ErrNotFound,
+	env.NotNearby:      ErrNotNearby,
 	env.Unknown:        ErrUnknown,
 	env.NotJoined:      ErrNotJoined,
 	env.NoRoute:        ErrNoRoute,

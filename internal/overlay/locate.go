@@ -40,6 +40,7 @@ type Lookup struct {
 	WatchIncomplete bool
 
 	Zone    string
+	Within  time.Duration
 	Limit   int
 	Enough  int
 	Without []idspace.ID
@@ -119,7 +120,7 @@ func (n *Node) LocateEach(ctx context.Context, key pointers.Key, l Lookup, repor
 		return &env.LocateRequest{
 			Call: c, GUID: key.GUID, App: key.App, Limit: min(limit, wire.MaxFound), Deadline: until, Early: l.Early,
 			Goal: l.goal(), Enough: l.Enough, Fresh: l.Fresh, Prompt: l.Prompt,
-			Zone: l.Zone, Local: l.Local, Without: l.Without,
+			Zone: l.Zone, Local: l.Local, Within: l.Within, Without: l.Without,
 		}
 	}, func() {}, some)
 	if err == nil && more {

@@ -60,7 +60,7 @@ func (q *queryEvents) end(out *env.Outcome, err error) {
 			q.path(hops)
 		}
 	}
-	if err != nil && !errors.Is(err, ErrNotFound) {
+	if err != nil && !errors.Is(err, ErrNotFound) && !errors.Is(err, ErrNotNearby) {
 		routing.PublishQueryEvent(q.ctx, &routing.QueryEvent{Type: routing.QueryError, Extra: err.Error()})
 	}
 }

@@ -63,7 +63,7 @@ func (n *Node) reconnect(ctx context.Context, server idspace.ID) bool {
 func (n *Node) tryServers(ctx context.Context, op string, req *env.SendRequest) (*env.Outcome, error) {
 	began := time.Now()
 	deadline, _ := ctx.Deadline()
-	target := choice.Target{Object: pointers.Key{GUID: req.Key, App: req.App}, Zone: req.Zone, Local: req.Local}
+	target := choice.Target{Object: pointers.Key{GUID: req.Key, App: req.App}, Zone: req.Zone, Local: req.Local, Within: req.Within}
 	selector := &choice.Selector{Call: n.chooser.Begin(target, choice.Message, deadline)}
 	req.Object = true
 	req.Choice, _ = selector.Choose(req.Raced)

@@ -64,7 +64,7 @@ func (s Span) End(out *env.Outcome, err error) {
 			s.addHops(way.Hops, s.node.P2P.WallTime(way.Answered))
 		}
 	}
-	if err != nil && !errors.Is(err, ErrNotFound) {
+	if err != nil && !errors.Is(err, ErrNotFound) && !errors.Is(err, ErrNotNearby) {
 		s.RecordError(err)
 		s.SetStatus(codes.Error, err.Error())
 	}

@@ -34,7 +34,7 @@ func (n *Node) OpenStream(ctx context.Context, key pointers.Key, options *Lookup
 	defer cancel()
 	ctx, cancel = job.WithCancelOf(ctx, n.Jobs.Context())
 	defer cancel()
-	to.call = n.chooser.Begin(choice.Target{Object: key, Zone: l.Zone, Local: l.Local}, kind, time.Time{})
+	to.call = n.chooser.Begin(choice.Target{Object: key, Zone: l.Zone, Local: l.Local, Within: l.Within}, kind, time.Time{})
 	var o openResult
 	err := n.streams.do(ctx, key.GUID, func(ctx context.Context) (idspace.ID, error) {
 		o = to.try(ctx, l.Excluding(n.Self))
@@ -49,9 +49,12 @@ func (n *Node) OpenStream(ctx context.Context, key pointers.Key, options *Lookup
 // try is like OpenStream, but does not wait if the servers have no room.
 func (o streamOpener) try(ctx context.Context, l Lookup) openResult {
 	result := o.search(ctx, l, o.knownServers())
-	if errors.Is(result.err, errNotServed) { // The pointers were stale, so ask the roots.
-		l.Fresh, l.Prompt = true, true
+	if errors.Is(result.err, errNotServed) { // The pointers were stale, so ask the roots if that is allowed.
+		l.Fresh, l.Prompt = l.Within == 0, l.Within == 0
 		result = o.search(ctx, l, nil)
+	}
+	if l.Within > 0 && errors.Is(result.err, errNotServed) {
+		result.err = &OpError{Op: "open stream", ID: o.object.GUID, Err: ErrNotNearby}
 	}
 	return result
 }

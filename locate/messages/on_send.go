@@ -84,7 +84,7 @@ func (c *Carrier) locate(e env.Env, s *send) {
 	s.rounds++
 	s.atRoots = s.atRoots || len(s.Choice.Declined) > 0
 	m := &env.LocateRequest{
-		Call: s.Call, For: env.Messages, GUID: s.Key, App: s.App, Zone: s.Zone, Local: s.Local,
+		Call: s.Call, For: env.Messages, GUID: s.Key, App: s.App, Zone: s.Zone, Local: s.Local, Within: s.Within,
 		Limit: lookupReplicas, ForMessage: true, Traced: s.traced(), Deadline: s.Deadline,
 	}
 	switch {
@@ -153,6 +153,9 @@ func (c *Carrier) endWithoutServer(e env.Env, s *send, found env.Status) {
 		status, s.peerBusy, s.reason = env.Busy, true, reasonDeclined
 	} else if len(s.tried) > 0 {
 		status = statusOf(s.last)
+	}
+	if s.Within > 0 && status == env.Unknown { // The servers that were found have withdrawn it.
+		status = env.NotNearby
 	}
 	if found == env.Absent {
 		c.end(e, s, status)
@@ -337,7 +340,7 @@ func (c *Carrier) deliver(e env.Env, s *send, status env.Status) {
 	o := &env.Outcome{Call: s.Call, Status: status, Replica: s.to, Ways: s.traces, Error: s.reason}
 	switch status {
 	case env.NoRoute:
-		if c.mustGoDirect(s) {
+		if c.mustGoDirect(s) && s.Within == 0 {
 			o.Error = reasonNotDirect
 		}
 	case env.Busy:

@@ -94,8 +94,10 @@ func (c *Carrier) sealFor(s *send, to idspace.ID) seal {
 
 // mustGoDirect reports whether the current attempt is private, but could not be sealed. Its
 // polls and its cancellation then go directly too, because its number gives access to the reply.
+// The same holds if it must stay nearby, unless its server is a client, which cannot be dialed.
 func (c *Carrier) mustGoDirect(s *send) bool {
-	return s.Private && s.seal.box == nil && s.destination() != c.cfg.Self && !s.destination().IsZero()
+	isExposed, staysNearby := s.Private && s.seal.box == nil, s.Within > 0 && len(s.to.Routers) == 0
+	return (isExposed || staysNearby) && s.destination() != c.cfg.Self && !s.destination().IsZero()
 }
 
 // sealMessage moves the payload of m into a box, with its signature, which has the payload's hash.

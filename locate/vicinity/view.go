@@ -34,6 +34,7 @@ type Router interface {
 	SiteNode(key idspace.ID) idspace.ID
 	InSite(id idspace.ID) bool
 	LocalRTT() time.Duration
+	Nearby(within time.Duration) []idspace.ID
 }
 
 // Members is the part of membership.Member that a View reads.

@@ -29,11 +29,12 @@ const (
 	Limit                 // storing the pointer would exceed a node's limit
 	Invalid               // the queried nodes reject this node's record
 	Draining              // this node publishes nothing more; reported by the host
+	NotNearby             // the nearby nodes know no server within the requested RTT
 )
 
 var statusNames = [...]string{
 	"ok", "absent", "unknown", "not joined", "no route", "no handler", "busy", "payload too large",
-	"timed out", "maybe delivered", "limit", "invalid", "draining",
+	"timed out", "maybe delivered", "limit", "invalid", "draining", "not nearby",
 }
 
 // String returns the name of the status, as used in traces.

@@ -1,6 +1,8 @@
 package env
 
 import (
+	"time"
+
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
 )
@@ -15,18 +17,19 @@ type LocateRequest struct {
 	GUID       idspace.ID
 	App        string
 	Goal       Goal
-	Limit      int          // maximum number of replicas to return
-	Early      bool         // deliver a server as soon as no other can be meaningfully nearer
-	Fresh      bool         // query enough roots to be sure to see any completed withdrawal
-	Prompt     bool         // with Fresh: do not wait while roots move, because the caller checks again; their lists count as incomplete
-	Enough     int          // for a list: the caller will probably stop after so many other servers; or 0
-	Zone       string       // sort servers in this zone first
-	Local      bool         // ignore servers outside Zone
-	Without    []idspace.ID // servers to ignore
-	Known      []Replica    // for GoalPoll: results of earlier lookups of the object; not modified
-	Turn       uint         // for GoalPoll: successive turns select all roots
-	ForMessage bool         // the lookup precedes a send; also return the servers' relay neighbors
-	Explain    bool         // Explain and Traced are as in PublishRequest
+	Limit      int           // maximum number of replicas to return
+	Early      bool          // deliver a server as soon as no other can be meaningfully nearer
+	Fresh      bool          // query enough roots to be sure to see any completed withdrawal
+	Prompt     bool          // with Fresh: do not wait while roots move, because the caller checks again; their lists count as incomplete
+	Enough     int           // for a list: the caller will probably stop after so many other servers; or 0
+	Zone       string        // sort servers in this zone first
+	Local      bool          // ignore servers outside Zone
+	Within     time.Duration // if not 0, ignore farther servers, and ask only nodes that are as near
+	Without    []idspace.ID  // servers to ignore
+	Known      []Replica     // for GoalPoll: results of earlier lookups of the object; not modified
+	Turn       uint          // for GoalPoll: successive turns select all roots
+	ForMessage bool          // the lookup precedes a send; also return the servers' relay neighbors
+	Explain    bool          // Explain and Traced are as in PublishRequest
 	Traced     bool
 	Deadline   mono.Time
 }

@@ -35,6 +35,7 @@ type SendRequest struct {
 	Choice   Choice // for an object
 	Zone     string // for an object: as in LocateRequest
 	Local    bool
+	Within   time.Duration
 	Prefix   []byte // if the message is a client's copy of a multicast: the multicast's prefix
 	Deadline mono.Time
 	Grace    time.Duration // how long after Deadline a message that is in flight may get its reply

@@ -56,7 +56,7 @@ func (s *Service) Locate(ctx context.Context, key pointers.Key, l overlay.Lookup
 		for err == nil && !f.offered { // The servers found had no providers left, so look for others.
 			err = f.search(ctx, l.Excluding(f.exhausted...), false)
 		}
-		if err != nil && !f.offered && !l.WantsEveryServer() && len(f.exhausted) >= wire.MaxFound {
+		if err != nil && !f.offered && !l.WantsEveryServer() && l.Within == 0 && len(f.exhausted) >= wire.MaxFound {
 			err = f.searchAll(ctx, l)
 		}
 		if !f.offered && f.unreachable != nil {

@@ -9,7 +9,7 @@ import (
 )
 
 // results counts lookups by their result.
-type results struct{ found, absent, unknown, failed atomic.Uint64 }
+type results struct{ found, absent, notNearby, unknown, failed atomic.Uint64 }
 
 // count counts a lookup that has found nothing.
 func (r *results) count(ctx context.Context, err error) {
@@ -18,6 +18,8 @@ func (r *results) count(ctx context.Context, err error) {
 		r.unknown.Add(1)
 	case errors.Is(err, overlay.ErrNotFound):
 		r.absent.Add(1)
+	case errors.Is(err, overlay.ErrNotNearby):
+		r.notNearby.Add(1)
 	case !errors.Is(ctx.Err(), context.Canceled):
 		r.failed.Add(1)
 	}
@@ -26,5 +28,7 @@ func (r *results) count(ctx context.Context, err error) {
 // Results returns the number of lookups by result.
 func (s *Service) Results() map[string]uint64 {
 	r := s.results
-	return map[string]uint64{"found": r.found.Load(), "absent": r.absent.Load(), "unknown": r.unknown.Load(), "failed": r.failed.Load()}
+	return map[string]uint64{
+		"found": r.found.Load(), "absent": r.absent.Load(), "not_nearby": r.notNearby.Load(), "unknown": r.unknown.Load(), "failed": r.failed.Load(),
+	}
 }

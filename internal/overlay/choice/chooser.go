@@ -30,11 +30,12 @@ const (
 // maxIdle is the time after which an object without calls, or a silent server, may be forgotten.
 const maxIdle = time.Hour
 
-// A Target is an object, and the zone in which its servers are sought.
+// A Target is an object, and the zone and distance within which its servers are sought.
 type Target struct {
 	Object pointers.Key
 	Zone   string
 	Local  bool
+	Within time.Duration
 }
 
 // A Network is what a Chooser needs from its node. No method may block or call the Chooser, except
