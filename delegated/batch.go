@@ -192,6 +192,8 @@ func (b *batches) lookUp(ctx context.Context, q lookup, slots chan struct{}) bat
 			result.Incomplete = incompleteText
 		case errors.Is(err, tapestry.ErrNotFound) && !errors.As(err, new(*tapestry.SilentError)):
 			result.Result = "absent"
+		case errors.Is(err, tapestry.ErrNotNearby):
+			result.Result = string(reasonNotNearby)
 		default:
 			result.Reason = publicError(err).Error()
 		}

@@ -30,7 +30,7 @@ type lookup struct {
 }
 
 // parseLookup parses the object in the path, and the query parameters app=NAME, limit=N,
-// zone=LABEL, local=true and paths=true.
+// zone=LABEL, local=true, within=RTT and paths=true.
 func (o *objects) parseLookup(r *http.Request) (q lookup, err error) {
 	query := r.URL.Query()
 	q.text, q.app, q.goal = r.PathValue("object"), appOf(query), goalOf(query)
@@ -120,6 +120,13 @@ func locateOptions(query url.Values) (opts []tapestry.LocateOption, err error) {
 			return nil, fmt.Errorf("limit: %q is not a number", text)
 		}
 		opts = append(opts, tapestry.Limit(limit))
+	}
+	if text := query.Get("within"); text != "" {
+		rtt, err := time.ParseDuration(text)
+		if err != nil {
+			return nil, fmt.Errorf("within: %q: want a round-trip time with a unit, such as 10ms", text)
+		}
+		opts = append(opts, tapestry.Within(rtt))
 	}
 	zone, local := query.Get("zone"), false
 	if text := query.Get("local"); text != "" {

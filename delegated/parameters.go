@@ -15,16 +15,16 @@ import (
 const lookupParameters = "app zone local limit paths"
 
 // allParameters are the query parameters that some route heeds. Others are ignored everywhere.
-var allParameters = strings.Fields(lookupParameters + " incomplete from filter-addrs filter-protocols")
+var allParameters = strings.Fields(lookupParameters + " within incomplete from filter-addrs filter-protocols")
 
 // heeded has the query parameters of each route that has any. Lookups other than watches always
 // report an incomplete result.
 var heeded = map[string]string{
 	"/routing/v1/":                                     "filter-addrs filter-protocols",
-	"GET /tapestry/v1/objects/{object}":                lookupParameters + " incomplete",
+	"GET /tapestry/v1/objects/{object}":                lookupParameters + " within incomplete",
 	"GET /tapestry/v1/objects/{object}/watch":          lookupParameters + " incomplete",
-	"POST /tapestry/v1/objects/locate":                 lookupParameters + " incomplete",
-	nearestPattern:                                     lookupParameters,
+	"POST /tapestry/v1/objects/locate":                 lookupParameters + " within incomplete",
+	nearestPattern:                                     lookupParameters + " within",
 	"POST /tapestry/v1/objects":                        "app paths",
 	"POST /tapestry/v1/objects/withdraw":               "app paths",
 	"GET /tapestry/v1/stores/{name}/objects":           "from limit",

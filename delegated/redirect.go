@@ -34,6 +34,7 @@ type reason string
 const (
 	reasonAbsent      reason = "absent"      // no healthy store has the object
 	reasonUnreachable reason = "unreachable" // its last holder does not respond
+	reasonNotNearby   reason = "not-nearby"  // none was found within the requested RTT
 	reasonBusy        reason = "busy"
 	reasonUnknown     reason = "unknown"
 )
@@ -46,6 +47,8 @@ func reasonOf(err error) reason {
 		return reasonUnknown
 	case errors.Is(err, tapestry.ErrNotFound):
 		return reasonAbsent
+	case errors.Is(err, tapestry.ErrNotNearby):
+		return reasonNotNearby
 	case errors.Is(err, tapestry.ErrBusy):
 		return reasonBusy
 	}
@@ -91,16 +94,25 @@ func (o *objects) redirect(w http.ResponseWriter, r *http.Request) {
 	redirectTo(w, store.URL, q.object)
 }
 
-// escapedPathKey is the context key for the path after a base URL, as the client has written it.
-type escapedPathKey struct{}
+// A pathRequest holds the parts of a request for a path that its route does not show.
+type pathRequest struct {
+	escaped string // the path after the base URL, as the client has written it
+	within  string // from a segment "within=RTT" before the application; the query is the origin's
+}
+
+type pathRequestKey struct{}
 
 // withOpaquePaths turns the path after a base URL into one segment. A ServeMux would otherwise
 // resolve "..", and redirect the client to another route.
 func withOpaquePaths(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if rest, ok := strings.CutPrefix(r.URL.EscapedPath(), pathsPrefix); ok {
+			var within string
+			if option, ok := strings.CutPrefix(rest, "within="); ok {
+				within, rest, _ = strings.Cut(option, "/")
+			}
 			app, path, _ := strings.Cut(rest, "/")
-			r = r.Clone(context.WithValue(r.Context(), escapedPathKey{}, path))
+			r = r.Clone(context.WithValue(r.Context(), pathRequestKey{}, pathRequest{path, within}))
 			r.URL.RawPath = pathsPrefix + app + "/" + strings.ReplaceAll(stores.PathPrefix+path, "/", "%2F")
 			r.URL.Path, _ = url.PathUnescape(r.URL.RawPath) // EscapedPath is always valid.
 		}
@@ -124,6 +136,12 @@ func (o *objects) servePath(find func(context.Context, lookup, time.Duration) (t
 		}
 		q := lookup{object: object{string(path), path.GUID()}, app: tapestry.AppID(r.PathValue("app"))}
 		q.hasOrigin = o.cfg.Origins[q.app] != ""
+		request, _ := r.Context().Value(pathRequestKey{}).(pathRequest)
+		q.opts, err = locateOptions(url.Values{"within": {request.within}})
+		if err != nil {
+			writeError(w, fmt.Errorf("%w: %w", errRequest, err))
+			return
+		}
 		store, err := find(r.Context(), q, pathTimeout)
 		if err == nil {
 			redirectTo(w, store.URL, q.object)
@@ -135,8 +153,7 @@ func (o *objects) servePath(find func(context.Context, lookup, time.Duration) (t
 		}
 		w.Header().Set(headerReason, string(reasonOf(err)))
 		if origin := o.cfg.Origins[q.app]; origin != "" {
-			escaped, _ := r.Context().Value(escapedPathKey{}).(string)
-			w.Header().Set("Location", stores.AtOrigin(origin, escaped, r.URL.RawQuery))
+			w.Header().Set("Location", stores.AtOrigin(origin, request.escaped, r.URL.RawQuery))
 			w.WriteHeader(http.StatusFound)
 			return
 		}

@@ -166,7 +166,7 @@ func statusOf(err error) (status int, retry time.Duration) {
 		return http.StatusGatewayTimeout, 0
 	case errors.Is(err, routing.ErrNotSupported):
 		return http.StatusNotImplemented, 0
-	case errors.Is(err, tapestry.ErrNotFound), errors.Is(err, stores.ErrNoStore):
+	case errors.Is(err, tapestry.ErrNotFound), errors.Is(err, tapestry.ErrNotNearby), errors.Is(err, stores.ErrNoStore):
 		return http.StatusNotFound, 0
 	case errors.Is(err, stores.ErrConflict):
 		return http.StatusConflict, 0

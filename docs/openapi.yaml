@@ -216,6 +216,11 @@ paths:
           in: query
           description: Return only servers in `zone`, or without it, in the daemon's zone.
           schema: {type: boolean, default: false}
+        - &within
+          name: within
+          in: query
+          description: Return only servers within this round-trip time of the daemon, and ask only nodes that are about as near.
+          schema: {type: string, examples: [10ms]}
         - &limit {name: limit, in: query, description: "Without it, stores that are much farther than the nearest may be omitted.", schema: {type: integer, minimum: 1, maximum: 16, default: 4}}
         - &paths {name: paths, in: query, description: "All objects are paths, with or without `./`.", schema: {type: boolean, default: false}}
       responses:
@@ -226,7 +231,7 @@ paths:
               schema: {$ref: "#/components/schemas/Replicas"}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Foreign"}
-        "404": {description: The object definitely has no such server., content: *text}
+        "404": {description: "The object definitely has no such server, or with `within`, none was found nearby.", content: *text}
         "429": {$ref: "#/components/responses/RateLimit"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -272,7 +277,7 @@ paths:
       summary: Find the servers of many objects.
       description: Without the token, each object counts as a request, and the stream is paced to --http-rate.
       security: [{}, {token: []}]
-      parameters: [*app, *zone, *local, *limit, *paths]
+      parameters: [*app, *zone, *local, *within, *limit, *paths]
       requestBody:
         required: true
         content:
@@ -302,7 +307,7 @@ paths:
       operationId: redirectToObject
       tags: [http]
       summary: Redirect to an object at its nearest healthy store.
-      parameters: [*object, *app, *zone, *local, *paths]
+      parameters: [*object, *app, *zone, *local, *within, *paths]
       responses:
         "302":
           description: If the store's URL has no placeholder, the object is appended to its path.
@@ -310,7 +315,7 @@ paths:
             Location: {required: true, schema: {type: string}}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Foreign"}
-        "404": {description: "No healthy store has the object, or its last server has died.", content: *text}
+        "404": {description: "No healthy store has the object, its last server has died, or with `within`, none was found nearby.", content: *text}
         "429": {$ref: "#/components/responses/RateLimit"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -321,7 +326,9 @@ paths:
       operationId: redirectToPath
       tags: [http]
       summary: Redirect to a path at its nearest healthy store, or else at the application's origin.
-      description: A request with the token is refused.
+      description: >-
+        A request with the token is refused. The query is passed on to the origin, so `within` is a segment before the application,
+        as in `/tapestry/v1/paths/within=10ms/{app}/{path}`.
       parameters:
         - {name: app, in: path, required: true, schema: {$ref: "#/components/schemas/App"}}
         - {name: path, in: path, required: true, description: Its slashes need no escaping., schema: {type: string, maxLength: 1024}}
@@ -330,7 +337,7 @@ paths:
           description: A redirect to the origin has a reason.
           headers:
             Location: {required: true, schema: {type: string}}
-            Tapestry-Reason: {schema: &reason {type: string, enum: [absent, unreachable, unknown, busy]}}
+            Tapestry-Reason: {schema: &reason {type: string, enum: [absent, not-nearby, unreachable, unknown, busy]}}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/Foreign"}
         "404":
@@ -725,7 +732,7 @@ components:
       required: [object, result, guid, replicas]
       properties:
         object: {type: string, description: As in the request.}
-        result: {type: string, enum: [found, absent, unknown]}
+        result: {type: string, enum: [found, absent, not-nearby, unknown]}
         reason: {type: string, description: Why the result is unknown.}
         guid: {$ref: "#/components/schemas/ID"}
         incomplete: *omitted

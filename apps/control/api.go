@@ -150,6 +150,8 @@ type LocateRequest struct {
 	// omitted.
 	Zone      string `json:"zone"`
 	LocalOnly bool   `json:"local_only"`
+	// Within, if not 0, omits farther servers, and asks only nearby nodes. It is in nanoseconds.
+	Within time.Duration `json:"within,omitempty"`
 }
 
 // LocateReply lists the servers, nearest first.

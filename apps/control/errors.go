@@ -16,7 +16,8 @@ type Code string
 // The error codes.
 const (
 	NotFound   Code = "not_found"
-	Unknown    Code = "unknown" // the lookup was indeterminate
+	NotNearby  Code = "not_nearby" // no server was found within the requested RTT
+	Unknown    Code = "unknown"    // the lookup was indeterminate
 	Timeout    Code = "timeout"
 	Canceled   Code = "canceled" // the caller canceled the request
 	Maybe      Code = "maybe_delivered"
@@ -54,6 +55,7 @@ var codes = []struct {
 	code Code
 }{
 	{tapestry.ErrNotFound, NotFound},
+	{tapestry.ErrNotNearby, NotNearby},
 	{tapestry.ErrUnknown, Unknown},
 	{tapestry.ErrMaybeDelivered, Maybe},
 	{tapestry.ErrNoRoute, NoRoute},
@@ -87,7 +89,8 @@ func CodeOf(err error) Code {
 
 // statuses maps codes to HTTP statuses. All other codes map to 500.
 var statuses = map[Code]int{
-	NotFound: http.StatusNotFound, BadRequest: http.StatusBadRequest, TooLarge: http.StatusRequestEntityTooLarge,
+	NotFound: http.StatusNotFound, NotNearby: http.StatusNotFound,
+	BadRequest: http.StatusBadRequest, TooLarge: http.StatusRequestEntityTooLarge,
 	Unknown: http.StatusGatewayTimeout, Timeout: http.StatusGatewayTimeout, Canceled: http.StatusGatewayTimeout, Maybe: http.StatusGatewayTimeout,
 	NotJoined: http.StatusServiceUnavailable, Busy: http.StatusServiceUnavailable,
 	Limit: http.StatusInsufficientStorage, Datastore: http.StatusInsufficientStorage,

@@ -141,7 +141,7 @@ func (a *api) Locate(ctx context.Context, q control.LocateRequest) (control.Loca
 		}
 		reply.Replicas = append(reply.Replicas, control.ReplicaOf(r))
 	}
-	if q.First || q.All { // return the replicas as received, without probing them
+	if q.First || q.All || q.Within != 0 { // return the replicas as received, without routing probes to them
 		return reply, nil
 	}
 	var err error
@@ -155,6 +155,9 @@ func locateOptions(q control.LocateRequest) (opts []tapestry.LocateOption) {
 	}
 	if q.Fresh {
 		opts = append(opts, tapestry.Fresh())
+	}
+	if q.Within != 0 {
+		opts = append(opts, tapestry.Within(q.Within))
 	}
 	switch {
 	case q.Zone != "" && q.LocalOnly:

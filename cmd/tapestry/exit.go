@@ -56,7 +56,7 @@ func exitCode(err error) code {
 		return exitError
 	}
 	switch control.CodeOf(err) {
-	case control.NotFound:
+	case control.NotFound, control.NotNearby:
 		return exitNotFound
 	case control.Timeout, control.Unknown, control.Maybe:
 		return exitTimeout

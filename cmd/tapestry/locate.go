@@ -32,8 +32,8 @@ func (c *cli) locate() *cobra.Command {
 a CID or the name of a service works too, as does ./PATH with the --app of a content store. A store
 is listed with its URL.
 
-Exits with 3 if the roots agree that there is no server, and 4 if the roots or all servers are
-unreachable.`,
+Exits with 3 if the roots agree that there is no server or --within finds none, and 4 if the roots
+or all servers are unreachable.`,
 		Example: `  tapestry locate 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c
   tapestry locate --prefer eu/frankfurt 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c`,
 		Args: cobra.ExactArgs(1),
@@ -74,6 +74,10 @@ unreachable.`,
 	cmd.MarkFlagsMutuallyExclusive("prefer", "local-only")
 	cmd.Flags().BoolVar(&watch, "watch", false, "list the servers after each change")
 	cmd.MarkFlagsMutuallyExclusive("watch", "first")
+	cmd.Flags().DurationVar(&q.Within, "within", 0, "list only servers within this round-trip time, and ask only nodes that near")
+	for _, needsRoots := range []string{"all", "fresh", "watch"} {
+		cmd.MarkFlagsMutuallyExclusive("within", needsRoots)
+	}
 	cmd.Flags().IntVar(&q.Limit, "limit", 0, "maximum number of servers to list (default: 4)")
 	return cmd
 }
