@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -66,7 +67,26 @@ func simulate(ctx context.Context, out io.Writer) error {
 
 	fmt.Fprintln(out, "\nThe replica in frankfurt crashes. The next call has to detect that.")
 	overlay.Kill(replicas["frankfurt"])
-	return askThrice(ctx, client, out)
+	if err := askThrice(ctx, client, out); err != nil {
+		return err
+	}
+
+	fmt.Fprintln(out, "\nA replica starts in paris. With OnlyWithin(5ms), calls find it, and no other once it withdraws.")
+	return stayNearby(ctx, client, overlay.Add(clientSite), out)
+}
+
+func stayNearby(ctx context.Context, client, replica *tapestry.Node, out io.Writer) error {
+	nearby := tapestry.OnlyWithin(5 * time.Millisecond)
+	if err := serve(ctx, replica, clientSite); err != nil {
+		return err
+	}
+	if err := askThrice(ctx, client, out, nearby); err != nil {
+		return err
+	}
+	if err := replica.UnpublishObject(ctx, forecasts, app); err != nil {
+		return err
+	}
+	return askThrice(ctx, client, out, nearby)
 }
 
 func hang(ctx context.Context, _ tapestry.Message) ([]byte, error) {
@@ -74,10 +94,12 @@ func hang(ctx context.Context, _ tapestry.Message) ([]byte, error) {
 	return nil, ctx.Err()
 }
 
-func askThrice(ctx context.Context, client *tapestry.Node, out io.Writer) error {
+func askThrice(ctx context.Context, client *tapestry.Node, out io.Writer, opts ...tapestry.SendOption) error {
 	for range 3 {
-		forecast, took, err := ask(ctx, client, "Lisbon")
-		if err != nil {
+		forecast, took, err := ask(ctx, client, "Lisbon", opts...)
+		if errors.Is(err, tapestry.ErrNotNearby) {
+			forecast = "no replica nearby"
+		} else if err != nil {
 			return err
 		}
 		printTimed(out, took, forecast)

@@ -24,19 +24,19 @@ func serve(ctx context.Context, node *tapestry.Node, name string) error {
 }
 
 // ask returns the nearest replica's forecast for a city, and the duration of the whole call.
-func ask(ctx context.Context, node *tapestry.Node, city string) (string, time.Duration, error) {
+func ask(ctx context.Context, node *tapestry.Node, city string, opts ...tapestry.SendOption) (string, time.Duration, error) {
 	began := time.Now()
-	delivery, err := call(ctx, node, city)
+	delivery, err := call(ctx, node, city, opts)
 	if errors.Is(err, tapestry.ErrMaybeDelivered) {
 		// The replica has crashed or hangs. Only the application knows that a retry is safe.
-		delivery, err = call(ctx, node, city)
+		delivery, err = call(ctx, node, city, opts)
 	}
 	return string(delivery.Reply), time.Since(began), err
 }
 
 // call makes one attempt. Its timeout is how the node learns that a replica hangs.
-func call(ctx context.Context, node *tapestry.Node, city string) (tapestry.Delivery, error) {
+func call(ctx context.Context, node *tapestry.Node, city string, opts []tapestry.SendOption) (tapestry.Delivery, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	return node.RouteToObject(ctx, forecasts, app, []byte(city))
+	return node.RouteToObject(ctx, forecasts, app, []byte(city), opts...)
 }
