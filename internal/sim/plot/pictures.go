@@ -88,7 +88,8 @@ func apart(runs []*report.Report, i int) (parts []string) {
 	return parts
 }
 
-// overTime returns the timeline as lines, with gaps where there is no value.
+// overTime returns the timeline as lines, with gaps where there is no value. The value of the last
+// window extends to the end of the run.
 func overTime(r *report.Report, value func(report.Window) (float64, bool)) (pieces []plotter.XYs) {
 	open := false
 	for _, w := range r.Timeline {
@@ -102,18 +103,21 @@ func overTime(r *report.Report, value func(report.Window) (float64, bool)) (piec
 			*last = append(*last, plotter.XY{X: w.FromS, Y: v})
 		}
 	}
+	if open {
+		last := &pieces[len(pieces)-1]
+		end := (*last)[len(*last)-1]
+		*last = append(*last, plotter.XY{X: max(end.X, r.VirtualS), Y: end.Y})
+	}
 	return pieces
 }
 
 const timeAxis = "virtual time in s"
 
-// times scales the time axis up to the last window of all runs.
+// times scales the time axis up to the end of the longest run.
 func times(p *plot.Plot, runs []*report.Report) {
 	p.X.Min, p.X.Max = 0, 1
 	for _, r := range runs {
-		if n := len(r.Timeline); n > 0 {
-			p.X.Max = max(p.X.Max, r.Timeline[n-1].FromS)
-		}
+		p.X.Max = max(p.X.Max, r.VirtualS)
 	}
 	steps(&p.X, plain)
 }
@@ -125,14 +129,15 @@ func success(runs []*report.Report) ([]byte, error) {
 		lookups := answering(r)
 		locates := overTime(r, func(w report.Window) (float64, bool) { return w.LocateSuccess, w.Locates > 0 })
 		any = any || len(lookups)+len(locates) > 0
+		// Both are often at 100 %, where the band shows on either side of the line.
+		curve(p, named(runs, i, "keys"), lookups, stroke{color: hue(i), band: len(locates) > 0})
 		curve(p, named(runs, i, "objects"), locates, objectStroke(runs, i))
-		curve(p, named(runs, i, "keys"), lookups, stroke{color: hue(i)})
 	}
 	if !any {
 		return nil, nil
 	}
 	percents(&p.Y)
-	p.Y.Max = 1.01 // so that a line at 100 % is fully visible
+	p.Y.Max = 1.025 // so that a line at 100 % is fully visible
 	times(p, runs)
 	return svg(p)
 }

@@ -84,6 +84,24 @@ func TestWriteCreatesReportPageAndPlots(t *testing.T) {
 	}
 }
 
+// The time axes span the whole run, and neither line of the success plot can hide the other.
+func TestPlotsOverTime(t *testing.T) {
+	dir := filepath.Join(out(t), "time")
+	if err := plot.Write(dir, sample("tapestry", 1)); err != nil {
+		t.Fatal(err)
+	}
+	for _, picture := range []string{"success", "traffic", "nodes"} {
+		if !strings.Contains(read(t, dir, picture+".svg"), ">60</text>") {
+			t.Errorf("%s: the time axis does not reach 60 s", picture)
+		}
+	}
+	svg := read(t, dir, "success.svg")
+	keys, objects := strings.Index(svg, "stroke-width:7"), strings.Index(svg, "stroke-width:1.6")
+	if keys < 0 || objects < keys {
+		t.Error("the narrow line is not drawn over a wide one")
+	}
+}
+
 // The join cost is plotted only if the runs have different overlay sizes.
 func TestJoinCostPlot(t *testing.T) {
 	var sizes []*report.Report

@@ -85,12 +85,18 @@ type stroke struct {
 	color  color.Color
 	dashed bool
 	dots   bool
+	band   bool // wide and translucent
 }
 
 func (s stroke) line() draw.LineStyle {
 	l := draw.LineStyle{Color: s.color, Width: 1.6}
 	if s.dashed {
 		l.Dashes = []vg.Length{4, 3}
+	}
+	if s.band {
+		c := color.NRGBAModel.Convert(s.color).(color.NRGBA)
+		c.A = 110
+		l.Color, l.Width = c, 7
 	}
 	return l
 }
