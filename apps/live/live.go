@@ -32,8 +32,11 @@ type Overlay interface {
 // Stage is an Overlay that the page may modify.
 type Stage interface {
 	Overlay
-	// Publish creates an object with the given name and publishes it on a few nodes.
-	Publish(ctx context.Context, name string) error
+	// Publish puts a copy of an object on a node, and returns its publish paths if it can trace them.
+	// If node is empty, it picks a few nodes and returns no paths. An unknown object is created.
+	Publish(ctx context.Context, node, object string) ([][]Hop, error)
+	// Unpublish withdraws a node's copy of an object, and returns the publish paths that it had.
+	Unpublish(ctx context.Context, node, object string) ([][]Hop, error)
 	// Kill crashes a node.
 	Kill(ctx context.Context, node string) error
 }
@@ -47,6 +50,7 @@ type View struct {
 	Missing int      `json:"missing"` // parts of the overlay that did not respond
 	Stage   bool     `json:"stage"`   // the page may modify the overlay
 
+	Run      string    `json:"run,omitempty"`     // differs each time that a Stage is started
 	Dead     []Node    `json:"dead,omitempty"`    // nodes that a Stage has killed
 	Services []Service `json:"services,omitzero"` // nil if the overlay does not list services
 	Mirror   *Mirror   `json:"mirror,omitempty"`  // nil if the observing node has no mirror
@@ -99,8 +103,9 @@ type Link struct {
 
 // Object is an object that the page lists for one-click lookups.
 type Object struct {
-	GUID string `json:"guid"`
-	Name string `json:"name"`
+	GUID    string   `json:"guid"`
+	Name    string   `json:"name"`
+	Servers []string `json:"servers,omitempty"` // IDs, also of dead nodes; only a Stage knows them
 }
 
 // Search is the trace of a lookup.
@@ -138,6 +143,8 @@ type Hop struct {
 type Server struct {
 	Node  string  `json:"node"`
 	RTTMs float64 `json:"rtt_ms"` // 0 if unknown
+	// Nearest reports that no other server is noticeably nearer. Only a Stage knows that.
+	Nearest bool `json:"nearest,omitempty"`
 }
 
 // viewTTL is how long a view is cached, so that many open pages cost a node no more than one.
@@ -184,7 +191,10 @@ func Handler(o Overlay) http.Handler {
 	}))
 	if stage, ok := o.(Stage); ok {
 		mux.HandleFunc("POST /live/publish", jsonHandler(s.mutation(stage.Publish)))
-		mux.HandleFunc("POST /live/kill", jsonHandler(s.mutation(stage.Kill)))
+		mux.HandleFunc("POST /live/unpublish", jsonHandler(s.mutation(stage.Unpublish)))
+		mux.HandleFunc("POST /live/kill", jsonHandler(s.mutation(func(ctx context.Context, node, _ string) ([][]Hop, error) {
+			return nil, stage.Kill(ctx, node)
+		})))
 	}
 	mux.Handle("GET /{$}", http.RedirectHandler("/live/", http.StatusFound))
 	return sameOrigin(mux)
@@ -237,18 +247,18 @@ func jsonHandler(do func(context.Context, *http.Request) (any, error)) http.Hand
 	}
 }
 
-// mutation adapts do to a request whose body is a JSON string. It discards the cached view.
-func (s *server) mutation(do func(context.Context, string) error) func(context.Context, *http.Request) (any, error) {
+// mutation adapts do to a request that names a node and an object. It discards the cached view.
+func (s *server) mutation(do func(ctx context.Context, node, object string) ([][]Hop, error)) func(context.Context, *http.Request) (any, error) {
 	return func(ctx context.Context, r *http.Request) (any, error) {
-		var what string
-		if err := json.NewDecoder(io.LimitReader(r.Body, 1<<12)).Decode(&what); err != nil {
-			return nil, fmt.Errorf("want a JSON string: %w", err)
+		var target struct{ Node, Object string }
+		if err := json.NewDecoder(io.LimitReader(r.Body, 1<<12)).Decode(&target); err != nil {
+			return nil, fmt.Errorf("want a JSON object with a node and an object: %w", err)
 		}
-		err := do(ctx, what)
+		paths, err := do(ctx, target.Node, target.Object)
 		s.sem.Lock()
 		defer s.sem.Unlock()
 		clear(s.cache)
-		return struct{}{}, err
+		return paths, err
 	}
 }
 

@@ -25,11 +25,12 @@ func (o *overlay) Search(_ context.Context, _, object string) (Search, error) {
 
 type fakeStage struct{ overlay }
 
-func (*fakeStage) Publish(context.Context, string) error { return nil }
-func (*fakeStage) Kill(context.Context, string) error    { return nil }
+func (*fakeStage) Publish(context.Context, string, string) ([][]Hop, error)   { return nil, nil }
+func (*fakeStage) Unpublish(context.Context, string, string) ([][]Hop, error) { return nil, nil }
+func (*fakeStage) Kill(context.Context, string) error                         { return nil }
 
 func request(h http.Handler, method, url string, headers ...string) *httptest.ResponseRecorder {
-	r, w := httptest.NewRequest(method, url, strings.NewReader(`"x"`)), httptest.NewRecorder()
+	r, w := httptest.NewRequest(method, url, strings.NewReader(`{"node":"x"}`)), httptest.NewRecorder()
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
 	}
@@ -56,6 +57,9 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 		{real, "GET", "http://127.0.0.1:8191/live/view", "null", 403},
 		{real, "GET", "http://127.0.0.1:8191/live/static/page.js", "", 404},
 		{real, "POST", "http://127.0.0.1:8191/live/kill", "", 404},
+		{real, "POST", "http://127.0.0.1:8191/live/publish", "", 404},
+		{real, "POST", "http://127.0.0.1:8191/live/unpublish", "", 404},
+		{demo, "POST", "http://127.0.0.1:8191/live/unpublish", "", 200},
 		{demo, "POST", "http://127.0.0.1:8191/live/kill", "http://127.0.0.1:8191", 200},
 		{demo, "POST", "http://127.0.0.1:8191/live/kill", "http://127.0.0.1:1", 403},
 		{demo, "GET", "http://127.0.0.1:8191/live/search?object=this", "", 502},

@@ -66,7 +66,7 @@ func Explain(ctx context.Context, n *tapestry.Node, g tapestry.GUID, app tapestr
 		Paths: hopsOf(x.Paths), PublishPaths: hopsOf(x.Laid),
 	}
 	for _, r := range x.Replicas {
-		s.Servers = append(s.Servers, Server{r.ID.String(), millis(r.RTT)})
+		s.Servers = append(s.Servers, Server{Node: r.ID.String(), RTTMs: millis(r.RTT)})
 	}
 	return s, nil
 }

@@ -4,10 +4,11 @@ import { select } from "d3-selection";
 import { ms, sharedDigits } from "./format";
 import { land } from "./land";
 import { around, Box, distance, Layout, Point, Space, spacingFor, spread } from "./layout";
-import { Member, servers, State } from "./model";
+import { copies, Member, servers, State } from "./model";
 import { Hop } from "./overlay";
 import { offRing, ringLayout } from "./ring";
 import { traceOf } from "./trace";
+import { Dispatch } from "./update";
 import { worldLayout } from "./world";
 import { zoneLayout } from "./zones";
 
@@ -45,19 +46,20 @@ function roleOf(s: State, m: Member): string {
   if (m.state !== "alive") {
     return m.state;
   }
-  return servers(s).some(({ node }) => node === m.id) ? "server" : m.id === s.view.self ? "origin" : "plain";
+  return copies(s).includes(m.id) ? "server" : m.id === s.from ? "origin" : "plain";
 }
 
 const isRoot = (s: State, id: string) => s.layout === "ring" && !!s.search?.roots.some((r) => r.node === id);
 
 function describe(s: State, m: Member): string {
   return [
-    m.label, m.zone && `zone ${m.zone}`, m.state !== "alive" && m.state, m.id === s.view.self && "searches",
+    m.label, m.zone && `zone ${m.zone}`, m.state !== "alive" && m.state, m.id === s.from && "searches",
     roleOf(s, m) === "server" && "has a copy", isRoot(s, m.id) && "root",
   ].filter(Boolean).join(", ");
 }
 
-function drawNodes(s: State, scene: Scene, onSelect: (id: string) => void) {
+function drawNodes(s: State, scene: Scene, dispatch: Dispatch) {
+  const onSelect = (node: string) => dispatch({ type: "select", node });
   const members = [...s.members.values()];
   const all = svg.select("#nodes").selectAll<SVGGElement, Member>("g").data(members, (m) => m.id).join((enter) => {
     const g = enter.append("g").attr("role", "button").attr("data-id", (m) => m.id);
@@ -114,7 +116,7 @@ function arc(key: string, kind: string, from: Point, to: Point, control: Point):
 // answered later, and the other layouts a line from each server to the searching node.
 function arcsOf(s: State, scene: Scene): Arc[] {
   const search = s.search;
-  if (!search || s.searching) {
+  if (!search || s.query) {
     return [];
   }
   const arcs: Arc[] = [];
@@ -126,7 +128,7 @@ function arcsOf(s: State, scene: Scene): Arc[] {
     }
     // Bending to the left of its direction keeps an arc apart from the one that returns.
     // A publish path bends more, because a lookup or a download may connect the same nodes.
-    const extra = kind === "publish" ? 0.14 + 14 / distance(from, to) : 0;
+    const extra = kind.startsWith("publish") ? 0.14 + 14 / distance(from, to) : 0;
     const bend = (distance(from, to) < 90 ? 0.45 : 0.16) + extra;
     let control: Point = [(from[0] + to[0]) / 2 + bend * (to[1] - from[1]), (from[1] + to[1]) / 2 - bend * (to[0] - from[0])];
     if (s.layout === "ring") {
@@ -136,9 +138,9 @@ function arcsOf(s: State, scene: Scene): Arc[] {
     arcs.push({ ...arc(key, kind, from, to, control), ends: `${fromID} ${toID}`, label });
   };
   const addPath = (path: Hop[], kind: string, laterKind = kind) => path.slice(1).forEach((hop, i) => add(i ? laterKind : kind, path[i].node, hop.node));
-  const { lookup, publish } = traceOf(s);
+  const { lookup, publish, withdrawn } = traceOf(s);
   addPath(lookup, "hop", "hop later");
-  addPath(publish, "publish");
+  addPath(publish, withdrawn ? "publish withdrawn" : "publish");
   if (s.layout === "ring") {
     search.paths.filter((path) => path !== lookup).forEach((path) => addPath(path, "slower"));
   } else {
@@ -154,8 +156,8 @@ function drawArcs(arcs: Arc[]) {
 
 // holdersOf returns the nodes on the two drawn paths that hold pointers, except the publishing server.
 function holdersOf(s: State): string[] {
-  const { lookup, publish } = traceOf(s);
-  return s.searching ? [] : [...new Set([...lookup, ...publish.slice(1)].filter((hop) => hop.pointers).map((hop) => hop.node))];
+  const { lookup, publish, withdrawn } = traceOf(s);
+  return s.query ? [] : [...new Set([...lookup, ...(withdrawn ? [] : publish.slice(1))].filter((hop) => hop.pointers).map((hop) => hop.node))];
 }
 
 function drawPointers(s: State, scene: Scene) {
@@ -174,6 +176,7 @@ interface Label {
 }
 
 const minAreaPerLabel = 4500; // in square pixels; with less, it is unclear which node a label names
+const maxLabeledCopies = 8; // further ones get a label only if there is room
 const lineHeight = 15;
 const ruler = document.createElement("canvas").getContext("2d")!;
 
@@ -190,7 +193,8 @@ function beside([x, y]: Point, width: number, gap: number, preferred?: Point): B
 
 // labelsOf places as many labels as fit, those that matter to the search first.
 function labelsOf(s: State, scene: Scene, arcs: Arc[]): Label[] {
-  const space = new Space(scene.width, scene.height, [
+  const marked = [...s.members.values()].filter((m) => roleOf(s, m) !== "plain");
+  const space = new Space(scene.width, scene.height, marked.map((m) => around(scene.spots.get(m.id)!, scene.spacing * 0.6)), [
     ...[...scene.spots.values()].map((p) => around(p, scene.spacing * 0.5)),
     ...arcs.filter((a) => a.kind === "chosen").flatMap((a) => [0.05, 0.15, 0.3, 0.7, 0.85, 0.95].map((t) => around(a.at(t), 4))),
   ], arcs.filter((a) => !["other", "slower"].includes(a.kind)).flatMap((a) => Array.from({ length: 21 }, (_, i) => around(a.at(i / 20), 4))));
@@ -205,14 +209,13 @@ function labelsOf(s: State, scene: Scene, arcs: Arc[]): Label[] {
   const ring = s.layout === "ring" ? scene.circles[0] : undefined;
   const keys = keysOf(s);
   const onPath = new Set(arcs.filter((a) => a.kind !== "slower").flatMap((a) => a.ends.split(" ")));
-  const last = s.searching ? undefined : traceOf(s).publish.at(-1);
-  const root = last?.rule === "root" ? last.node : "";
-  const matters = (m: Member) => m.id === s.view.self || m.id === s.killed || roleOf(s, m) === "server" || onPath.has(m.id) || isRoot(s, m.id);
-  const essential = [s.view.self, s.selected, servers(s)[0]?.node];
+  const root = s.query ? "" : traceOf(s).root;
+  const matters = (m: Member) => m.id === s.from || m.id === s.cause.killed || roleOf(s, m) === "server" || onPath.has(m.id) || m.id === root || isRoot(s, m.id);
+  const essential = [s.from, s.selected, root, servers(s)[0]?.node, ...copies(s).slice(0, maxLabeledCopies)];
   const isSparse = scene.width * scene.height >= 3 * minAreaPerLabel * s.members.size; // labels rarely have to overlap
   const addNode = (m: Member, large: boolean) => {
     const name = m.label.length > 22 ? `${m.label.slice(0, 21)}…` : m.label;
-    const text = ring && m.name ? `${m.id.slice(0, 4)} ${name}` : m.id === root ? `${name} (root)` : name;
+    const text = (ring && m.name ? `${m.id.slice(0, 4)} ${name}` : name) + (m.id === root ? " (root)" : "");
     const places = (width: number) => beside(scene.spots.get(m.id)!, width, large ? 13 : 10, ring && offRing(scene.spots.get(m.id)!, ring, 400));
     add(m.id, `${matters(m) ? "strong" : ""} ${m.state}`, text, places, (isSparse && (large || !ring)) || essential.includes(m.id), ring && matters(m) ? Math.min(4, sharedDigits(m.id, keys)) : 0);
   };
@@ -247,13 +250,13 @@ function drawKeys(s: State, scene: Scene) {
   svg.select("#keys").selectAll("path").data(spots).join("path").attr("d", (p) => `M${p}m0-7 7 7-7 7-7-7z`);
 }
 
-export function drawCanvas(s: State, onSelect: (id: string) => void) {
+export function drawCanvas(s: State, dispatch: Dispatch) {
   const scene = arrange(s);
   const arcs = arcsOf(s, scene);
   drawBackground(s, scene);
   drawKeys(s, scene);
   drawArcs(arcs);
   drawPointers(s, scene);
-  drawNodes(s, scene, onSelect);
+  drawNodes(s, scene, dispatch);
   drawLabels(labelsOf(s, scene, arcs));
 }

@@ -86,7 +86,7 @@ func TestDaemonPageWith1000NodesInBrowser(t *testing.T) {
 	p.check("all nodes are drawn, in their zones", fmt.Sprintf(`count(".node:not(.dead)") == %d && count("#circles .zone") == 5`, nodes))
 	p.check("the service and the mirror are listed", `text("#services").includes("3 replicas") && text("#saved") == "75% saved"`)
 	p.check("the daemon's neighbor map is shown", neighborMap)
-	p.check("the page is read-only", `["#kill", "#kill-nearest", "#publish"].every(s => !one(s).checkVisibility())`)
+	p.check("the page is read-only", `["#kill", "#next", "#copy", "#search-here", "#from"].every(s => !one(s).checkVisibility())`)
 	longest, err := chromedp.Run(p.tab, chromedp.Evaluate[[]int](frames, chromedp.EvalAwaitPromise))
 	if err != nil {
 		t.Fatal(err)

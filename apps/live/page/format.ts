@@ -8,6 +8,8 @@ export const duration = (millis: number) => (millis < 1000 ? ms(millis) : `${(mi
 
 export const count = (n: number, noun: string) => `${n} ${noun}${n === 1 ? "" : "s"}`;
 
+export const list = (items: string[]) => new Intl.ListFormat("en-GB").format(items);
+
 export function bytes(n: number): string {
   const unit = Math.min(4, Math.floor(Math.log2(Math.max(n, 1)) / 10));
   return `${(n / 1024 ** unit).toFixed(unit ? 1 : 0)}\u00a0${["B", "KiB", "MiB", "GiB", "TiB"][unit]}`;

@@ -50,19 +50,20 @@ export const around = ([x, y]: Point, width: number, height = width): Box => ({ 
 
 const overlap = (a: Box, b: Box) => a.x < b.x + b.width && b.x < a.x + a.width && a.y < b.y + b.height && b.y < a.y + a.height;
 
-// Space hands out non-overlapping boxes for labels. It covers avoided boxes only if it must.
+// Space hands out boxes for labels that cover nothing. It covers avoided boxes, and then minor ones,
+// only if it must.
 export class Space {
-  constructor(private width: number, private height: number, private taken: Box[], private avoided: Box[]) {}
+  constructor(private width: number, private height: number, private taken: Box[], private minor: Box[], private avoided: Box[]) {}
 
-  // take reserves the first candidate that is free. If none is, a required label gets the one with
-  // the fewest overlaps.
+  // take reserves the first candidate that is free. If none is, a required label gets the one that
+  // covers the least.
   take(candidates: Box[], required: boolean): Box | undefined {
     const inside = candidates.filter((b) => b.y >= 0 && b.y + b.height <= this.height)
       .map((b) => ({ ...b, x: Math.max(0, Math.min(b.x, this.width - b.width)) }));
-    const overlaps = (b: Box) => this.taken.filter((other) => overlap(b, other)).length;
-    const free = inside.filter((b) => !overlaps(b));
-    const box = free.find((b) => !this.avoided.some((other) => overlap(b, other))) ?? free[0] ??
-      (required ? inside.sort((a, b) => overlaps(a) - overlaps(b))[0] : undefined);
+    const covered = (b: Box, boxes: Box[]) => boxes.filter((other) => overlap(b, other)).length;
+    const free = inside.filter((b) => !covered(b, this.taken) && !covered(b, this.minor));
+    const byCover = (a: Box, b: Box) => covered(a, this.taken) - covered(b, this.taken) || covered(a, this.minor) - covered(b, this.minor);
+    const box = free.find((b) => !covered(b, this.avoided)) ?? free[0] ?? (required ? inside.sort(byCover)[0] : undefined);
     if (box) {
       this.taken.push(box);
     }

@@ -1,10 +1,10 @@
 // The neighbor map of the selected node: one row per level, and one column per hex digit.
 
 import { select } from "d3-selection";
+import { element, setText } from "./dom";
 import { ms } from "./format";
-import { labelOf, State } from "./model";
+import { isDead, labelOf, State } from "./model";
 import { Link } from "./overlay";
-import { element, setText } from "./panel";
 import { traceOf } from "./trace";
 
 // A Slot holds the neighbors whose IDs start with prefix, the primary first.
@@ -32,14 +32,16 @@ function drawSlot(s: State, cell: HTMLElement, { prefix, own, links }: Slot) {
   const line = td.append("code");
   line.append("b").text(prefix);
   line.append("span").text(id.slice(prefix.length, 4) + (backups.length ? `+${backups.length}` : ""));
-  td.append("div").text(own ? "itself" : !primary ? "hole" : primary.suspect ? "no reply" : primary.rtt_ms ? ms(primary.rtt_ms) : "unknown");
+  const status = (l: Link) => (l.suspect ? "no reply" : isDead(s, l.to) ? "dead" : l.rtt_ms ? ms(l.rtt_ms) : "unknown");
+  td.append("div").attr("class", "name").text(s.members.get(id)?.name ?? "");
+  td.append("div").text(own ? "itself" : primary ? status(primary) : "hole");
 }
 
 export function drawNeighbors(s: State) {
-  const dead = s.members.get(s.selected)!.state === "dead";
-  const links = dead ? undefined : [s.view, s.selectedView].find((v) => v?.self === s.selected)?.links;
+  const dead = isDead(s, s.selected);
+  const links = !dead && s.view.self === s.selected ? s.view.links : undefined;
   const { lookup } = traceOf(s);
-  const next = s.searching ? undefined : lookup.find((_, i) => lookup[i - 1]?.node === s.selected)?.node;
+  const next = s.query ? undefined : lookup.find((_, i) => lookup[i - 1]?.node === s.selected)?.node;
   const kind = (slot: Slot) => (slot.own ? "own" : !slot.links.length ? "hole" : slot.links.some((l) => l.to === next) ? "filled taken" : "filled");
   setText("neighbors-name", `of ${labelOf(s, s.selected)}` + (links ? ": each slot's primary, its number of backups, and its round trip" :
     dead ? ": the node is dead" : s.view.stage ? "" : ": a daemon knows only its own"));

@@ -1,4 +1,4 @@
-// The server's response types; see live.go.
+// The requests to the server, and its response types; see live.go.
 
 export interface Node {
   id: string;
@@ -19,6 +19,7 @@ export interface Link {
 export interface Named {
   guid: string;
   name: string;
+  servers?: string[];
 }
 
 export interface View {
@@ -28,6 +29,7 @@ export interface View {
   objects: Named[];
   missing: number;
   stage: boolean;
+  run?: string;
   dead?: Node[];
   services?: Service[];
   mirror?: Mirror;
@@ -70,15 +72,35 @@ export interface Search {
   by: string;
   paths: Hop[][];
   publish_paths?: Hop[][];
-  servers: { node: string; rtt_ms: number }[];
+  servers: { node: string; rtt_ms: number; nearest?: boolean }[];
   roots: { key: string; node: string }[];
   fetch_ms?: number;
 }
 
-async function request<T>(path: string, options?: RequestInit): Promise<T> {
-  const answer = await fetch(path, options);
-  const text = await answer.text();
-  if (!answer.ok) {
+// A Command changes a demo. A publish without a node picks some at random.
+export interface Command {
+  kind: "publish" | "unpublish" | "kill";
+  node: string;
+  object: string;
+}
+
+// Unreachable is the error of a request that got no response.
+export class Unreachable extends Error {
+  constructor() {
+    super("the server of this page does not respond");
+  }
+}
+
+const requestTimeout = 20_000; // in ms; longer than the server's own
+
+async function request<T>(path: string, options: RequestInit = {}): Promise<T> {
+  const controller = new AbortController();
+  const timer = setTimeout(() => controller.abort(), requestTimeout);
+  options.signal?.addEventListener("abort", () => controller.abort());
+  const [ok, text] = await fetch(path, { ...options, signal: controller.signal }).then(async (r) => [r.ok, await r.text()] as const).catch(() => {
+    throw new Unreachable();
+  }).finally(() => clearTimeout(timer));
+  if (!ok) {
     let why = text;
     try {
       why = JSON.parse(text).error ?? text;
@@ -93,9 +115,8 @@ async function request<T>(path: string, options?: RequestInit): Promise<T> {
 const query = (values: Record<string, string>) => new URLSearchParams(values).toString();
 
 export const look = (at: string) => request<View>(`view?${query({ at })}`);
-export const search = (at: string, object: string) => request<Search>(`search?${query({ at, object })}`);
+export const search = (at: string, object: string, signal: AbortSignal) => request<Search>(`search?${query({ at, object })}`, { signal });
 
-const send = (path: string, what: string) =>
-  request<unknown>(path, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(what) });
-export const publish = (name: string) => send("publish", name);
-export const kill = (node: string) => send("kill", node);
+// execute returns the publish paths of the copy that a command has added or withdrawn.
+export const execute = ({ kind, node, object }: Command) =>
+  request<Hop[][] | null>(kind, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify({ node, object }) });

@@ -8,7 +8,9 @@ import { Hop } from "./overlay";
 export interface Trace {
   key: string;
   lookup: Hop[]; // from the searching node to the node that answered
-  publish: Hop[]; // from the chosen server to the key's root; empty if unknown
+  publish: Hop[]; // to the key's root, from the copy that has changed or else the chosen one; empty if unknown
+  withdrawn: boolean; // the pointers of that path have been removed
+  root: string; // empty if unknown
 }
 
 // replyTime returns the time until the reply to a request arrives, in ms. It returns along the path.
@@ -20,8 +22,13 @@ export const passes = (path: Hop[], id: string) => path.some((hop) => hop.node =
 // a reply.
 export function traceOf(s: State): Trace {
   const { paths = [], publish_paths = [], roots = [] } = s.search ?? {};
-  const publishes = publish_paths.map((path) => (path[0]?.node === servers(s)[0]?.node ? path : []));
-  const trace = (index: number, lookup: Hop[]) => ({ key: roots[index]?.key ?? "", lookup, publish: publishes[index] ?? [] });
+  const change = s.search && s.cause.change;
+  const publishes = change?.paths ?? publish_paths.map((path) => (path[0]?.node === servers(s)[0]?.node ? path : []));
+  const trace = (index: number, lookup: Hop[]): Trace => {
+    const publish = publishes[index] ?? [];
+    const root = [...publish, ...lookup].find((hop) => hop.rule === "root")?.node ?? roots[index]?.node ?? "";
+    return { key: roots[index]?.key ?? "", lookup, publish, withdrawn: change?.kind === "unpublish", root };
+  };
 
   // A node checks its own pointers first. Its requests still go out, to look for nearer servers.
   const own = paths.find((path) => path[0]?.pointers)?.[0];

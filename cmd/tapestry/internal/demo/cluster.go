@@ -243,6 +243,11 @@ func living(nodes []*member) []*member {
 	return slices.DeleteFunc(slices.Clone(nodes), func(m *member) bool { return m.dead.Load() })
 }
 
+// without returns a copy of nodes that lacks the excluded ones.
+func without(nodes, excluded []*member) []*member {
+	return slices.DeleteFunc(slices.Clone(nodes), func(m *member) bool { return slices.Contains(excluded, m) })
+}
+
 // surviving returns the objects that still have a live server.
 func surviving(objects []object) []object {
 	return slices.DeleteFunc(slices.Clone(objects), func(o object) bool { return len(living(o.servers)) == 0 })
@@ -250,7 +255,7 @@ func surviving(objects []object) []object {
 
 // clients returns the live nodes that do not serve o or, if there are none, its live servers.
 func (s *cluster) clients(o object) []*member {
-	if all := slices.DeleteFunc(living(s.nodes), func(m *member) bool { return slices.Contains(o.servers, m) }); len(all) > 0 {
+	if all := without(living(s.nodes), o.servers); len(all) > 0 {
 		return all
 	}
 	return living(s.nodes)

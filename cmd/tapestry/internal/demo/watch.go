@@ -3,6 +3,7 @@ package demo
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -15,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/apps/files/content"
 	"github.com/tapestry-dolr/tapestry/apps/live"
+	"github.com/tapestry-dolr/tapestry/locate/replicas"
 )
 
 // Watch starts the nodes, publishes the files and serves the live page at address until ctx is
@@ -29,17 +31,12 @@ func Watch(ctx context.Context, cfg Config, address string, ready func(url strin
 		return err
 	}
 	defer listener.Close()
-	s := newCluster(cfg)
-	on := &stage{cluster: s}
+	s := &stage{cluster: newCluster(cfg), run: rand.Text()}
 	defer s.close()
-	if err := s.start(ctx); err != nil {
+	if err := s.setUp(ctx, items); err != nil {
 		return err
 	}
-	on.objects = s.assign(items)
-	if failures := s.publish(ctx, on.objects); len(failures) > 0 {
-		return errors.New(failures[0])
-	}
-	server := &http.Server{Handler: live.Handler(on), ReadHeaderTimeout: 10 * time.Second}
+	server := &http.Server{Handler: live.Handler(s), ReadHeaderTimeout: 10 * time.Second}
 	defer context.AfterFunc(ctx, func() { server.Close() })()
 	ready("http://" + listener.Addr().String() + "/live/")
 	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
@@ -51,19 +48,42 @@ func Watch(ctx context.Context, cfg Config, address string, ready func(url strin
 // stage implements live.Stage on top of a demo cluster.
 type stage struct {
 	*cluster
+	run string // tells this demo from an earlier one, which may have had the same seed
 
 	mu      sync.Mutex // guards objects and cluster.rand
 	objects []object
 }
 
+// setUp starts the nodes and publishes the items.
+func (s *stage) setUp(ctx context.Context, items []content.Item) error {
+	if err := s.start(ctx); err != nil {
+		return err
+	}
+	s.objects = s.assign(items)
+	if failures := s.publish(ctx, s.objects); len(failures) > 0 {
+		return errors.New(failures[0])
+	}
+	return nil
+}
+
+// alive returns the live node with the given ID.
+func (s *stage) alive(id string) (*member, error) {
+	for _, m := range living(s.nodes) {
+		if m.node.ID().String() == id {
+			return m, nil
+		}
+	}
+	return nil, fmt.Errorf("no node %s is alive", id)
+}
+
 // at returns the live node with the given ID. If there is none, it returns a node that does not
 // serve the first object, so that the first lookup on the page has somewhere to go.
 func (s *stage) at(id string) (*member, error) {
-	all := living(s.nodes)
-	if i := slices.IndexFunc(all, func(m *member) bool { return m.node.ID().String() == id }); i >= 0 {
-		return all[i], nil
+	if m, err := s.alive(id); err == nil {
+		return m, nil
 	}
-	if all = s.clients(s.list()[0]); len(all) == 0 {
+	all := s.clients(s.list()[0])
+	if len(all) == 0 {
 		return nil, errors.New("all nodes are dead: start the demo again")
 	}
 	return all[0], nil
@@ -81,7 +101,7 @@ func (s *stage) Look(_ context.Context, at string) (live.View, error) {
 	if err != nil {
 		return live.View{}, err
 	}
-	v := live.View{Self: self.node.ID().String(), Links: live.Links(self.node)}
+	v := live.View{Self: self.node.ID().String(), Links: live.Links(self.node), Run: s.run}
 	for _, m := range s.nodes {
 		n := live.Node{
 			ID: m.node.ID().String(), Name: m.name, Location: &live.Location{Lat: m.city.lat, Lon: m.city.lon},
@@ -94,7 +114,11 @@ func (s *stage) Look(_ context.Context, at string) (live.View, error) {
 		}
 	}
 	for _, o := range s.list() {
-		v.Objects = append(v.Objects, live.Object{GUID: o.item.GUID.String(), Name: o.name})
+		listed := live.Object{GUID: o.item.GUID.String(), Name: o.name}
+		for _, m := range o.servers {
+			listed.Servers = append(listed.Servers, m.node.ID().String())
+		}
+		v.Objects = append(v.Objects, listed)
 	}
 	return v, nil
 }
@@ -124,7 +148,7 @@ func (s *stage) Search(ctx context.Context, at, name string) (live.Search, error
 	o := s.object(name)
 	fetched := make(chan *download, 1)
 	if len(living(o.servers)) > 0 {
-		go func() { fetched <- s.fetchMeasured(ctx, client, o) }()
+		go func() { fetched <- s.fetch(ctx, client, o) }()
 	} else {
 		close(fetched)
 	}
@@ -132,6 +156,8 @@ func (s *stage) Search(ctx context.Context, at, name string) (live.Search, error
 	result.Servers = []live.Server{}
 	d := <-fetched
 	switch {
+	case len(o.servers) == 0 && result.Answer == "found" && checkAbsent(ctx, client, o) == nil:
+		result.Answer = "absent" // a pointer has outlived the last withdrawal
 	case d == nil && result.Answer == "found": // the overlay has not yet noticed the last crash
 		result.Answer = "unknown"
 	case d != nil && d.err != nil:
@@ -160,61 +186,110 @@ func (m *member) publishPaths(ctx context.Context, o object) [][]live.Hop {
 	return trace.PublishPaths
 }
 
-// servers lists the live servers of a measured download: the chosen one, then the rest by distance.
+// servers lists the live servers of a download: the chosen one, then the rest by distance. It gives
+// the network's own round-trip times, because pings on a busy computer would misjudge the choice.
 func (d *download) servers() []live.Server {
-	var others []live.Server
-	for m, rtt := range d.rtts {
-		if m != d.from {
-			others = append(others, live.Server{Node: m.node.ID().String(), RTTMs: millis(rtt)})
+	rtt := func(m *member) time.Duration {
+		if m == d.client {
+			return 0
 		}
+		return 2 * delay(d.client.city, m.city)
 	}
-	slices.SortFunc(others, func(a, b live.Server) int { return cmp.Compare(a.RTTMs, b.RTTMs) })
-	return slices.Insert(others, 0, live.Server{Node: d.from.node.ID().String(), RTTMs: millis(d.chosen)})
+	byDistance := func(a, b *member) int { return cmp.Compare(rtt(a), rtt(b)) }
+	all := []*member{d.from}
+	all = append(all, without(living(d.object.servers), all)...)
+	slices.SortFunc(all[1:], byDistance)
+	// A node counts a margin as equally near, and adds it once more for the server that it is using.
+	limit := replicas.Default.NearLimit(replicas.Default.NearLimit(rtt(slices.MinFunc(all, byDistance))))
+	var servers []live.Server
+	for _, m := range all {
+		servers = append(servers, live.Server{Node: m.node.ID().String(), RTTMs: millis(rtt(m)), Nearest: rtt(m) <= limit})
+	}
+	return servers
 }
 
-// Publish publishes an object on random nodes until it has Replicas live servers. If no object has
-// the name, it creates one whose content is the name.
-func (s *stage) Publish(ctx context.Context, name string) error {
+// Publish puts a copy of an object on the node id or, if id is empty, on random nodes until it has
+// Replicas live servers. If no object has the name, it creates one whose content is the name.
+func (s *stage) Publish(ctx context.Context, id, name string) ([][]live.Hop, error) {
 	if name == "" {
-		return errors.New("the object needs a name")
+		return nil, errors.New("the object needs a name")
 	}
 	o := s.object(name)
 	if o.name == "" {
 		item, err := content.Hash(fstest.MapFS{"name": {Data: []byte(name)}}, "name")
 		if err != nil {
-			return err
+			return nil, err
 		}
 		o.item, o.name = item, name
 	}
-	o = s.replenish(o)
+	if id == "" {
+		o.servers = s.replacements(o)
+		return nil, s.add(ctx, o)
+	}
+	m, err := s.alive(id)
+	if err != nil {
+		return nil, err
+	}
+	o.servers = []*member{m}
+	if err := s.add(ctx, o); err != nil {
+		return nil, err
+	}
+	return m.publishPaths(ctx, o), nil
+}
+
+// replacements returns the random live nodes that o needs to have Replicas live servers.
+func (s *stage) replacements(o object) []*member {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	others := without(s.shuffled(), o.servers)
+	missing := max(0, s.cfg.Replicas-len(living(o.servers)))
+	return others[:min(missing, len(others))]
+}
+
+// add publishes o on o.servers, in addition to the servers that it has.
+func (s *stage) add(ctx context.Context, o object) error {
+	for _, m := range o.servers {
+		m.index.Put(o.item)
+	}
+	defer s.record(o, o.servers) // also after an error, because the nodes keep trying
 	return s.onServers(ctx, o, (*tapestry.Node).PublishObject)
 }
 
-// replenish replaces the dead servers of o with random live nodes, and records the result.
-func (s *stage) replenish(o object) object {
+// Unpublish withdraws the copy of an object on the node id.
+func (s *stage) Unpublish(ctx context.Context, id, name string) ([][]live.Hop, error) {
+	m, err := s.alive(id)
+	if err != nil {
+		return nil, err
+	}
+	o := s.object(name)
+	if !slices.Contains(o.servers, m) {
+		return nil, fmt.Errorf("%s has no copy of %s", m.name, name)
+	}
+	paths := m.publishPaths(ctx, o)
+	o.servers = []*member{m}
+	err = s.onServers(ctx, o, (*tapestry.Node).UnpublishObject)
+	m.index.Drop(o.item.GUID)
+	s.record(o, nil)
+	return paths, err
+}
+
+// record replaces o.servers with added in the list of the servers of o.
+func (s *stage) record(o object, added []*member) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	o.servers = living(o.servers)
-	for _, m := range s.shuffled() {
-		if len(o.servers) < s.cfg.Replicas && !slices.Contains(o.servers, m) {
-			m.index.Put(o.item)
-			o.servers = append(o.servers, m)
-		}
+	i := slices.IndexFunc(s.objects, func(old object) bool { return old.name == o.name })
+	if i < 0 {
+		i = len(s.objects)
+		s.objects = append(s.objects, o)
 	}
-	if i := slices.IndexFunc(s.objects, func(old object) bool { return old.item.GUID == o.item.GUID }); i >= 0 {
-		s.objects[i] = o
-	} else {
-		s.objects = slices.Insert(s.objects, 0, o)
-	}
-	return o
+	s.objects[i].servers = append(without(s.objects[i].servers, o.servers), added...)
 }
 
 // Kill crashes a node.
 func (s *stage) Kill(_ context.Context, id string) error {
-	for _, m := range s.nodes {
-		if m.node.ID().String() == id && m.crash() {
-			return nil
-		}
+	m, err := s.alive(id)
+	if err == nil {
+		m.crash()
 	}
-	return fmt.Errorf("no node %s is alive", id)
+	return err
 }
