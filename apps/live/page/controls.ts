@@ -13,15 +13,17 @@ interface Button {
   action?: Action;
 }
 
-// searchFrom searches for the name in the form or, if that is empty, for the current file.
+// typed returns the name in the form or, if that is empty, the current file.
+const typed = (s: State) => s.draft.trim() || s.file;
+
 function searchFrom(s: State, from: string): Action | undefined {
-  const file = s.draft.trim() || s.file;
+  const file = typed(s);
   return file && !s.requested ? { type: "search", from, file } : undefined;
 }
 
-function command(s: State, kind: Command["kind"], node: string): Action | undefined {
+function command(s: State, kind: Command["kind"], node: string, object = s.file): Action | undefined {
   const possible = s.view.stage && !s.offline && !s.command && !isDead(s, node);
-  return possible ? { type: "command", command: { kind, node, object: s.file } } : undefined;
+  return possible ? { type: "command", command: { kind, node, object } } : undefined;
 }
 
 // nextStep is the main button. It is one element for all steps, so that it keeps the keyboard focus.
@@ -39,8 +41,9 @@ const buttons: Record<string, (s: State) => Button> = {
   "next": nextStep,
   "search": (s) => ({ label: "Search", action: s.offline ? undefined : searchFrom(s, s.from) }),
   "search-here": (s) => ({ label: "Search from here", action: s.offline || isDead(s, s.selected) || s.selected === s.from ? undefined : searchFrom(s, s.selected) }),
-  "copy": (s) => copies(s).includes(s.selected) ?
-    { label: "Withdraw copy", action: command(s, "unpublish", s.selected) } : { label: "Add a copy", action: command(s, "publish", s.selected) },
+  "copy": (s) => copies({ ...s, file: typed(s) }).includes(s.selected) ?
+    { label: "Withdraw copy", action: command(s, "unpublish", s.selected, typed(s)) } :
+    { label: "Add a copy", action: command(s, "publish", s.selected, typed(s)) },
   "kill": (s) => ({ label: "Kill", action: command(s, "kill", s.selected) }),
   "latency": (s) => ({ label: s.view.stage ? "Map" : "Latency", action: { type: "layout", layout: "latency" } }),
   "ring": () => ({ label: "Ring", action: { type: "layout", layout: "ring" } }),

@@ -227,6 +227,17 @@ func (v visit) changeCopies() {
 		v.picture(step.verb)
 		v.checkNearest("Auckland")
 	}
+
+	v.selectHost("Frankfurt")
+	v.typeName("typed.md")
+	v.check("the button refers to the typed name", `text("#copy") == "Add a copy"`)
+	v.press("#copy")
+	v.settle()
+	v.check("the typed file is published", `text("#events li span") == "Frankfurt published typed.md" &&
+		text("#headline").startsWith("Auckland gets typed.md from Frankfurt")`)
+	v.press("#copy")
+	v.settle()
+	v.check("its last copy is withdrawn", `text("#headline") == "No node has typed.md" && one("#copies-card").hidden`)
 }
 
 func (v visit) failOver() {

@@ -26,7 +26,9 @@ const views = { requested: 0, applied: 0 }; // sequence numbers, to ignore overt
 function dispatch(action: Action) {
   const before = state;
   state = update(before, action, Date.now());
-  if (action.type !== "type") { // the form shows the text already
+  if (action.type === "type") { // nothing else depends on the text
+    drawControls(state);
+  } else {
     draw();
   }
   if (dueQuery(state) !== dueQuery(before)) {

@@ -38,7 +38,7 @@ function drawCopies(s: State) {
   fill("copies", s.cause.killed ? [...rows, [labelOf(s, s.cause.killed), "", "dead"]] : rows)
     .attr("class", (_, i) => (i >= all.length ? "dead" : i || s.query ? null : "chosen"))
     .select("td:nth-child(2)").append("div").attr("class", "bar").style("width", (_, i) => `${(100 * (all[i]?.rtt_ms ?? 0)) / longest}%`);
-  element("copies-card").hidden = !s.search;
+  element("copies-card").hidden = !all.length && !s.cause.killed;
 }
 
 const rules: Record<string, string> = {

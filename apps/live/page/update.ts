@@ -41,7 +41,7 @@ export function update(s: State, action: Action, now: number): State {
     case "layout":
       return { ...s, layout: action.layout };
     case "command":
-      return { ...searching(s, {}), command: action.command, search: action.command.kind === "kill" ? s.search : undefined };
+      return { ...searching({ ...s, file: action.command.object }, {}), command: action.command, search: action.command.kind === "kill" ? s.search : undefined };
     case "view":
       return onView(s, action.view, now);
     case "offline":
@@ -144,7 +144,8 @@ function onFound(before: State, search: Search, now: number): State {
     s = { ...s, from: search.by, selected: s.selected === s.from ? search.by : s.selected };
   }
   if (s.view.stage && !s.view.objects.some((o) => o.name === s.file)) { // it may have been given by ID
-    s = { ...s, file: s.view.objects.find((o) => o.guid === search.guid)?.name ?? s.file };
+    const file = s.view.objects.find((o) => o.guid === search.guid)?.name ?? s.file;
+    s = { ...s, file, draft: s.draft.trim() === s.file ? file : s.draft };
   }
   return s.cause.killed && search.fetch_ms ? logged(s, now, `Failover to ${labelOf(s, search.servers[0].node)} in ${duration(search.fetch_ms)}`) : s;
 }
