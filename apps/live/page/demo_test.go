@@ -129,6 +129,7 @@ func (v visit) arrive() {
 	}
 	v.picture("search")
 	v.check("the responses are recorded", recordResponses)
+	v.await("a view is recorded", `!!latest.view`)
 }
 
 // checkNearest searches from a city until it has got the nearest copy three times in a row. A busy
