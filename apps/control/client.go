@@ -44,13 +44,21 @@ func (c *Client) Publish(ctx context.Context, q PublishRequest) (PublishReply, e
 			return c.publishExcluding(ctx, q)
 		}
 	}
-	return call[PublishReply](ctx, c, "publish", q)
+	return c.publish(ctx, "publish", q)
+}
+
+func (c *Client) publish(ctx context.Context, name string, q PublishRequest) (PublishReply, error) {
+	sent, err := call[publishReplyJSON](ctx, c, name, q)
+	if err != nil {
+		return PublishReply{}, err
+	}
+	return sent.decode()
 }
 
 // publishExcluding uses an operation of its own, because a daemon of release 0.10.0 ignores the
 // unknown fields of a PublishRequest, and would publish the excluded files.
 func (c *Client) publishExcluding(ctx context.Context, q PublishRequest) (PublishReply, error) {
-	reply, err := call[PublishReply](ctx, c, "publish-excluding", q)
+	reply, err := c.publish(ctx, "publish-excluding", q)
 	if errors.Is(err, ErrOldDaemon) {
 		err = fmt.Errorf("--exclude: %w", err)
 	}

@@ -76,10 +76,16 @@ type objectJSON struct {
 	URL string `json:"url,omitempty"` // FileURL of the path
 }
 
-// MarshalJSON adds a url field if the path is not valid UTF-8.
-func (o Object) MarshalJSON() ([]byte, error) {
-	return json.Marshal(objectJSON{plainObject(o), FileURL(o.Path)})
+func (o Object) encode() objectJSON { return objectJSON{plainObject(o), FileURL(o.Path)} }
+
+func (sent objectJSON) decode() (o Object, err error) {
+	o = Object(sent.plainObject)
+	o.Path, err = decodePath(o.Path, sent.URL)
+	return o, err
 }
+
+// MarshalJSON adds a url field if the path is not valid UTF-8.
+func (o Object) MarshalJSON() ([]byte, error) { return json.Marshal(o.encode()) }
 
 // UnmarshalJSON is the inverse of MarshalJSON.
 func (o *Object) UnmarshalJSON(b []byte) (err error) {
@@ -87,9 +93,32 @@ func (o *Object) UnmarshalJSON(b []byte) (err error) {
 	if err := json.Unmarshal(b, &sent); err != nil {
 		return err
 	}
-	*o = Object(sent.plainObject)
-	o.Path, err = decodePath(o.Path, sent.URL)
+	*o, err = sent.decode()
 	return err
+}
+
+// publishReplyJSON has the same JSON form as PublishReply. It avoids the methods of Object, which
+// double the time to encode and decode a long list.
+type publishReplyJSON struct {
+	Placed []objectJSON `json:"placed"`
+	PublishReply
+}
+
+func encodePublishReply(a PublishReply) publishReplyJSON {
+	sent := publishReplyJSON{make([]objectJSON, len(a.Placed)), a}
+	for i, o := range a.Placed {
+		sent.Placed[i] = o.encode()
+	}
+	return sent
+}
+
+func (sent publishReplyJSON) decode() (a PublishReply, err error) {
+	a = sent.PublishReply
+	a.Placed = make([]Object, len(sent.Placed))
+	for i := 0; i < len(a.Placed) && err == nil; i++ {
+		a.Placed[i], err = sent.Placed[i].decode()
+	}
+	return a, err
 }
 
 // failureJSON is the JSON form of Failure.

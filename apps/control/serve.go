@@ -26,8 +26,12 @@ const (
 // Serve returns the control API as an HTTP handler.
 func Serve(api API) http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("POST /v1/publish", verb(maxMany, api.Publish))
-	mux.Handle("POST /v1/publish-excluding", verb(maxMany, api.Publish))
+	publish := verb(maxMany, func(ctx context.Context, q PublishRequest) (publishReplyJSON, error) {
+		a, err := api.Publish(ctx, q)
+		return encodePublishReply(a), err
+	})
+	mux.Handle("POST /v1/publish", publish)
+	mux.Handle("POST /v1/publish-excluding", publish)
 	mux.Handle("POST /v1/unpublish", verb(maxMany, api.Unpublish))
 	mux.Handle("POST /v1/publish-objects", verb(maxMany, api.PublishObjects))
 	mux.Handle("POST /v1/unpublish-objects", verb(maxMany, api.UnpublishObjects))

@@ -34,8 +34,8 @@ type Scanner struct {
 	// Expected is about how many files are known. It saves growing the listing.
 	Expected int
 	// Visit, if not nil, gets the entries instead of the listing, so no limit applies. The top may
-	// then be a file, whose path is its name.
-	Visit func(Entry)
+	// then be a file, whose path is its name. Only files have an info.
+	Visit func(e Entry, info fs.FileInfo)
 }
 
 // A Listing is the result of a scan.
@@ -126,7 +126,7 @@ type scan struct {
 // list adds an entry, unless the manifest has no room for it.
 func (s *scan) list(e Entry) error {
 	if s.Visit != nil {
-		s.Visit(e)
+		s.Visit(e, nil)
 		return nil
 	}
 	s.line = appendEntry(s.line[:0], &e)
@@ -216,6 +216,10 @@ func (s *scan) add(ctx context.Context, at position, d fs.DirEntry) error {
 		return s.addDir(ctx, at)
 	}
 	e := Entry{Path: at.path, Kind: File, Size: info.Size(), Executable: executable(info)}
+	if s.Visit != nil {
+		s.Visit(e, info)
+		return nil
+	}
 	if s.Known != nil {
 		if sum, ok := s.Known(e.Path, info); ok {
 			e.SHA256 = sum

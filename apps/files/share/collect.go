@@ -18,41 +18,48 @@ import (
 
 // A collection is what a publish request finds at its paths.
 type collection struct {
-	items     []content.Item
+	items     []content.Item    // one that has yet to be hashed has only a name
 	failed    []control.Failure // unreadable files, and paths in which everything was skipped
 	skipped   []control.Skipped
 	sensitive []folder.Skipped
 	excluded  map[string]bool
 
-	dirs  []string // those of the paths that are directories with files
-	files []string // to hash
-	size  int64    // of files
+	dirs []string // those of the paths that are directories with files
+	size int64    // of items
 }
 
 // collect hashes the files at the paths of q, recursing into directories but skipping daemon state
 // directories. It follows a symbolic link only if it is one of the paths. It returns an error if
 // none of them is usable, or if an entry is sensitive.
 func (s *Service) collect(ctx context.Context, disk fs.StatFS, q control.PublishRequest, cache hashCache) (*collection, error) {
-	c := &collection{excluded: map[string]bool{}}
+	c := &collection{items: make([]content.Item, 0, len(cache.known)), excluded: map[string]bool{}}
 	screen := cache.newScreen(q.Credentials)
 	for i, path := range q.Paths {
 		err := s.publishable(path)
 		if err == nil {
-			err = c.walk(ctx, path, folder.Scanner{Exclude: q.Exclude[i], Include: q.Include[i], Screen: screen, SkipDir: s.skipDir})
+			err = c.walk(ctx, path, cache, folder.Scanner{Exclude: q.Exclude[i], Include: q.Include[i], Screen: screen, SkipDir: s.skipDir})
 		}
 		if ctx.Err() != nil {
-			return c, fmt.Errorf("reading %s: %w", path, ctx.Err())
+			return new(collection), fmt.Errorf("reading %s: %w", path, ctx.Err())
 		} else if err != nil {
 			c.fail(path, err)
 		}
 	}
 	if err := sensitiveError(c.sensitive); err != nil {
-		return c, err
+		return new(collection), err
 	}
 	files := newProgressFS(ctx, disk)
 	files.done.Total = c.size
-	for _, name := range c.files {
-		item, err := cache.hash(files, name)
+	found := c.items
+	c.items = c.items[:0]
+	for _, item := range found {
+		var err error
+		name := item.Name
+		if item.SHA256 == nil {
+			item, err = cache.hash(files, name)
+		} else {
+			files.advance(item.Size)
+		}
 		switch {
 		case ctx.Err() != nil:
 			return c, fmt.Errorf("reading %s: %w", name, ctx.Err())
@@ -76,24 +83,33 @@ func (c *collection) fail(name string, err error) {
 }
 
 // walk adds the entries at and below path to c. It hashes nothing.
-func (c *collection) walk(ctx context.Context, path string, scanner folder.Scanner) error {
+func (c *collection) walk(ctx context.Context, path string, cache hashCache, scanner folder.Scanner) error {
 	nameOf := func(string) string { return path }
 	info, err := os.Stat(path)
 	isDir := err == nil && info.IsDir()
 	if isDir {
-		nameOf = func(p string) string { return filepath.Join(path, p) }
+		dir := filepath.Clean(path)
+		nameOf = func(p string) string {
+			if p == "." {
+				return dir
+			}
+			return folder.PathIn(dir, p)
+		}
 	}
-	found, skipped := len(c.files), len(c.skipped)
-	scanner.Visit = func(e folder.Entry) {
+	found, skipped := len(c.items), len(c.skipped)
+	scanner.Visit = func(e folder.Entry, info fs.FileInfo) {
 		if e.Kind == folder.File {
-			c.files = append(c.files, nameOf(e.Path))
+			name := nameOf(e.Path)
+			item, _ := cache.match(osFS{}, name, info)
+			item.Name = name
+			c.items = append(c.items, item)
 			c.size += e.Size
 		} else if e.Kind == folder.Link {
 			c.skipped = append(c.skipped, control.Skipped{Path: nameOf(e.Path), Reason: "a symbolic link"})
 		}
 	}
 	l, err := scanner.Scan(ctx, path)
-	if isDir && len(c.files) > found {
+	if isDir && len(c.items) > found {
 		c.dirs = append(c.dirs, nameOf("."))
 	}
 	for _, e := range l.Skipped {
@@ -106,7 +122,7 @@ func (c *collection) walk(ctx context.Context, path string, scanner folder.Scann
 	for _, e := range l.Unreadable {
 		c.fail(nameOf(e.Path), fmt.Errorf("%s: %s", nameOf(e.Path), e.Reason))
 	}
-	if err == nil && len(c.skipped) > skipped && len(c.files) == found && len(l.Unreadable) == 0 && !c.excluded[path] {
+	if err == nil && len(c.skipped) > skipped && len(c.items) == found && len(l.Unreadable) == 0 && !c.excluded[path] {
 		return fmt.Errorf("%s: nothing to publish: symbolic links, special files, state directories and excluded entries are skipped", path)
 	}
 	return err

@@ -216,12 +216,7 @@ func (s *Service) addUnannounced(ctx context.Context, items []content.Item, know
 		return err
 	}
 	defer s.unlockFiles()
-	var changed []content.Item
-	for _, item := range items {
-		if !s.isRecorded(item) {
-			changed = append(changed, item)
-		}
-	}
+	changed := s.unrecorded(items)
 	if len(changed) == 0 {
 		return s.retire(ctx, known, items)
 	}
@@ -240,10 +235,16 @@ func (s *Service) addUnannounced(ctx context.Context, items []content.Item, know
 	return s.retire(ctx, known, items)
 }
 
-// isRecorded reports whether the index, and therefore the store, has item as it is.
-func (s *Service) isRecorded(item content.Item) bool {
-	indexed, ok := s.index.Lookup(item.GUID, item.Name)
-	return ok && item.Inode() != content.Inode{} && indexed.Inode() == item.Inode() && indexed.Changed().Equal(item.Changed())
+// unrecorded returns the items that the index, and therefore the store, does not have as they are.
+func (s *Service) unrecorded(items []content.Item) (changed []content.Item) {
+	for _, item := range items {
+		indexed, ok := s.index.Lookup(item.GUID, item.Name)
+		isSameFile := ok && item.Inode() != content.Inode{} && indexed.Inode() == item.Inode() && indexed.Changed().Equal(item.Changed())
+		if !isSameFile || indexed.Unmounted != item.Unmounted {
+			changed = append(changed, item)
+		}
+	}
+	return changed
 }
 
 // unneeded returns those of items that no share lists, apart from those that are leaving.

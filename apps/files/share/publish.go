@@ -34,13 +34,13 @@ func (s *Service) publishPaths(ctx context.Context, q control.PublishRequest, re
 		return control.PublishReply{}, err
 	}
 	mounts := s.noteMounts(ctx, readTable, items)
-	reply, err := s.publishItems(ctx, items, known, found.dirs...)
+	reply, err := s.publishItems(ctx, items, old, found.dirs...)
 	if err != nil {
 		return reply, err
 	}
 	reply.Failed = append(reply.Failed, found.failed...)
 	reply.Skipped = found.skipped
-	if len(items) == 0 { // A directory without files may be a disk that is not mounted.
+	if len(old) == 0 || len(items) == 0 { // A directory without files may be an unmounted disk.
 		return reply, nil
 	}
 	current := map[string]bool{}
@@ -77,7 +77,7 @@ func (s *Service) publishLater(ctx context.Context, guids []tapestry.GUID) error
 	return nil
 }
 
-// publishItems publishes files that have been hashed. known lists the files published before,
+// publishItems publishes files that have been hashed. known lists their earlier versions,
 // and dirs the directories that are published as a whole.
 func (s *Service) publishItems(ctx context.Context, items []content.Item, known listing, dirs ...string) (control.PublishReply, error) {
 	if s.node.Status().Draining { // fail early: a failed publish would drop the records of already published files
@@ -93,7 +93,8 @@ func (s *Service) publishItems(ctx context.Context, items []content.Item, known 
 			return control.PublishReply{}, err
 		}
 	}
-	if err := s.store.write(ctx, items); err != nil {
+	changed := s.unrecorded(items)
+	if err := s.store.write(ctx, changed); err != nil {
 		return control.PublishReply{}, err
 	}
 	guids := distinctGUIDs(items)
@@ -102,7 +103,7 @@ func (s *Service) publishItems(ctx context.Context, items []content.Item, known 
 			return control.PublishReply{}, err
 		}
 	}
-	for _, item := range items {
+	for _, item := range changed {
 		s.index.Put(item)
 	}
 	s.watch.advance(1)
@@ -166,7 +167,7 @@ func (s *Service) served() map[tapestry.GUID]bool {
 
 // publishReply splits items into the published and the failed ones.
 func publishReply(items []content.Item, failed map[tapestry.GUID]string) control.PublishReply {
-	reply := control.PublishReply{Placed: []control.Object{}, Failed: []control.Failure{}}
+	reply := control.PublishReply{Placed: make([]control.Object, 0, len(items)), Failed: []control.Failure{}}
 	for _, item := range items {
 		if reason, bad := failed[item.GUID]; bad {
 			reply.Failed = append(reply.Failed, control.Failure{GUID: item.GUID, Path: item.Name, Reason: reason})

@@ -165,7 +165,7 @@ func (s *Service) sweep(ctx context.Context) int {
 }
 
 func distinctGUIDs(items []content.Item) (guids []tapestry.GUID) {
-	seen := map[tapestry.GUID]bool{}
+	seen := make(map[tapestry.GUID]bool, len(items))
 	for _, item := range items {
 		if !seen[item.GUID] {
 			guids = append(guids, item.GUID)

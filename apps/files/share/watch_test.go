@@ -342,6 +342,39 @@ func TestUnchangedFilesAreNotHashed(t *testing.T) {
 	f.want("old2", "new2")
 }
 
+func TestUnchangedFilesAreNotRecordedAgain(t *testing.T) {
+	f := newFileFixture(t)
+	for _, name := range []string{"same", "touched", "withdrawn"} {
+		f.write(name, name, longAgo)
+	}
+	f.publish()
+	f.must(f.s.node.UnpublishObject(f.Context(), guidOf("withdrawn"), content.App))
+	f.write("touched", "touched", longAgo.Add(time.Hour))
+	f.write("added", "added", longAgo)
+	request := control.PublishRequest{Paths: []string{f.dir}}
+	wantUnrecorded := func(want ...string) {
+		t.Helper()
+		found, err := f.s.collect(f.Context(), osFS{}, request, hashCache{f.s.index.Items()})
+		f.must(err)
+		f.s.noteMounts(f.Context(), readMountTable, found.items)
+		var got []string
+		for _, item := range f.s.unrecorded(found.items) {
+			got = append(got, filepath.Base(item.Name))
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("unrecorded: %q, want %q", got, want)
+		}
+	}
+	wantUnrecorded("added", "touched")
+	if reply, err := f.s.Publish(f.Context(), request); err != nil || len(reply.Placed) != 4 {
+		t.Errorf("%+v, %v", reply, err)
+	}
+	f.restart()
+	f.want("added", "same", "touched", "withdrawn")
+	f.wantServed(true, "added", "same", "touched", "withdrawn")
+	wantUnrecorded()
+}
+
 // A file that was found to differ must not pass as intact after its record is rewritten.
 func TestChangedTwinStaysChanged(t *testing.T) {
 	f := newFileFixture(t)

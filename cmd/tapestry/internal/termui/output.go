@@ -79,7 +79,10 @@ func Escape(text string) string {
 }
 
 func isControl(r rune) bool {
-	return r != '\n' && r != '\t' && (unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r))
+	if r <= unicode.MaxLatin1 {
+		return r != '\n' && r != '\t' && unicode.IsControl(r)
+	}
+	return unicode.Is(unicode.Bidi_Control, r)
 }
 
 // Cells is preformatted text that spans several table cells. Row does not quote it.
@@ -90,15 +93,15 @@ type Cells string
 func Row(w io.Writer, all ...any) {
 	for i, cell := range all {
 		if i > 0 {
-			fmt.Fprint(w, "\t")
+			io.WriteString(w, "\t")
 		}
 		text := fmt.Sprint(cell)
 		if _, ok := cell.(Cells); !ok {
 			text = quoted(text)
 		}
-		fmt.Fprint(w, text)
+		io.WriteString(w, text)
 	}
-	fmt.Fprintln(w)
+	io.WriteString(w, "\n")
 }
 
 // Rowf writes a row with a label and a formatted value.
