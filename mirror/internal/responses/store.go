@@ -273,6 +273,9 @@ func (s *Store) Get(n Name) (r Response, ok bool) {
 	return r, s.Valid(r)
 }
 
+// Has reports whether the store has a file for n, even an expired or a damaged one.
+func (s *Store) Has(n Name) bool { return spaceOf(s.path(n)) > 0 }
+
 // Valid reports whether a response has not expired.
 func (s *Store) Valid(r Response) bool {
 	return r.Lasting() || !s.Expired(r.Time)

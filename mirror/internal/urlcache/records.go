@@ -81,11 +81,19 @@ func (u *request) store(name blobs.Digest, e representation) {
 	}
 	r := encode(e)
 	r.Local = c.Origin.IsLocal(u.scope())
+	r.Volatile = r.Volatile || (e.Status == http.StatusNotFound && !existed && u.replacesNothing(name))
 	if !c.put(responses.Name{Digest: name}, r) {
 		c.Records.Remove(responses.Name{Digest: name}) // the previous one may no longer be true
 	} else if !existed && u.usesPeers() {
 		c.Blobs.Announce(name)
 	}
+}
+
+// replacesNothing reports whether a crash that loses a new record could not bring back a success.
+// Build tools ask for many files that never have existed, and need not wait for the disk each time.
+func (u *request) replacesNothing(name blobs.Digest) bool {
+	knowsSuccess := slices.ContainsFunc(u.known, func(e representation) bool { return e.Status == http.StatusOK })
+	return !knowsSuccess && !u.hasCredentials() && !u.pinned().hasBody() && !u.cache.Records.Has(responses.Name{Digest: name})
 }
 
 // put writes to Records, and reports whether it has succeeded.
@@ -103,9 +111,11 @@ func (c *Cache) put(name responses.Name, r responses.Response) bool {
 // remember stores e as the latest response to the client.
 func (u *request) remember(e representation) {
 	c := u.cache
-	if old, _ := load(c.Records, u.name); old.Status == http.StatusOK && e.Status == http.StatusOK && old.Variant+old.Target != e.Variant+e.Target {
-		old.Age, old.Lifetime = 0, 0 // expire would not find it.
-		u.store(u.replacedName(old.Variant, old.Target), old)
+	if e.Status == http.StatusOK {
+		if old, _ := load(c.Records, u.name); old.Status == http.StatusOK && old.Variant+old.Target != e.Variant+e.Target {
+			old.Age, old.Lifetime = 0, 0 // expire would not find it.
+			u.store(u.replacedName(old.Variant, old.Target), old)
+		}
 	}
 	u.store(u.name, e)
 	c.changedLate.Remove(u.name)
