@@ -89,6 +89,7 @@ type Queue struct {
 	expires               map[idspace.ID]time.Time  // the objects that PublishOnce has published
 	singles               atomic.Int32              // calls that are publishing individually
 	calls                 map[callKind][]sharedCall // calls that wait for a batch
+	sharing               sharingState
 	intents               map[pointers.Key]intent
 	claims                uint64 // number of calls of claim
 	suspended             map[pointers.Key]*suspension

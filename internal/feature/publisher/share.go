@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -13,11 +14,13 @@ import (
 )
 
 const (
-	// maxSingles is the number of concurrent calls that publish individually. An individual publish
-	// has lower latency than a batch, but costs a signature and messages of its own.
+	// maxSingles is the number of concurrent calls up to which they publish individually. That has
+	// lower latency than a batch, but costs each object a signature and messages of its own.
 	maxSingles = 32
 	// batchDelay is how long further calls wait for others to share a batch with.
 	batchDelay = 5 * time.Millisecond
+	// maxBatchDelays is how often they wait that long, if a batch is likely to result.
+	maxBatchDelays = 8
 )
 
 // A sharedCall is a call that waits for a batch. It is in no lane, because it is not retried and
@@ -33,6 +36,31 @@ type callKind struct {
 	order Order // shared or sharedProvide
 	app   string
 }
+
+// sharingState decides whether all calls share batches under load, and not only those beyond
+// maxSingles. That saves most of the work, but among distant nodes a batch takes longer.
+type sharingState struct {
+	calls    int       // waiting for a batch, or in one
+	batchEnd time.Time // of the latest batch
+	// The recent durations of an individual publish, and of a batch that has run beside few of them.
+	single, batch time.Duration
+}
+
+func (s *sharingState) isQuick() bool { return s.batch <= s.single+batchDelay }
+
+// takesAll reports whether a call should wait for a batch. The callers of a batch return together,
+// so the load counts as high for a while after it.
+func (s *sharingState) takesAll(singles int) bool {
+	return s.isQuick() && (singles+s.calls >= maxSingles || time.Since(s.batchEnd) < maxBatchDelays*batchDelay)
+}
+
+func (s *sharingState) noteSingle(took time.Duration) {
+	s.single += (took - s.single) / 8
+	s.batch -= s.batch / 4096 // Batches are tried again in the end.
+}
+
+// noteBatch limits the effect of one slow batch.
+func (s *sharingState) noteBatch(took time.Duration) { s.batch = min(took, cmp.Or(s.batch*3/2, took)) }
 
 // share publishes an object by calling alone or, under load, in a batch with those of other calls.
 // startSpan traces the wait for the batch. ctx must have a deadline.
@@ -53,7 +81,12 @@ func (q *Queue) share(ctx context.Context, o Order, key pointers.Key, alone func
 		q.singles.Add(1)
 	}
 	defer q.singles.Add(-1)
-	return alone()
+	began := time.Now()
+	err := alone()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.sharing.noteSingle(time.Since(began))
+	return err
 }
 
 // joinBatch adds a call to the next batch. If the load is low or the queue has stopped, it counts
@@ -62,7 +95,8 @@ func (q *Queue) joinBatch(ctx context.Context, o Order, key pointers.Key) <-chan
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	kind := callKind{o, key.App}
-	batched := q.singles.Load() >= maxSingles
+	singles := int(q.singles.Load())
+	batched := singles >= maxSingles || q.sharing.takesAll(singles)
 	if batched && q.calls[kind] == nil {
 		batched = q.batches.Go(func() { q.publishShared(q.batches.Context(), kind) })
 	}
@@ -72,6 +106,7 @@ func (q *Queue) joinBatch(ctx context.Context, o Order, key pointers.Key) <-chan
 	}
 	c := sharedCall{ctx, key, make(chan error, 1)}
 	q.calls[kind] = append(q.calls[kind], c)
+	q.sharing.calls++
 	i := q.intents[key]
 	i.calls++ // The batch outlasts a caller that gives up, and must not undo its withdrawal.
 	q.intents[key] = i
@@ -80,7 +115,9 @@ func (q *Queue) joinBatch(ctx context.Context, o Order, key pointers.Key) <-chan
 
 // publishShared collects the calls of a kind, and publishes their objects if they fill a batch.
 func (q *Queue) publishShared(ctx context.Context, kind callKind) {
-	job.Sleep(ctx, batchDelay)
+	began := time.Now()
+	for delays := 1; job.Sleep(ctx, batchDelay) && q.isFilling(kind, delays); delays++ {
+	}
 	q.mu.Lock()
 	calls := q.calls[kind]
 	delete(q.calls, kind)
@@ -93,6 +130,7 @@ func (q *Queue) publishShared(ctx context.Context, kind callKind) {
 		}
 	}
 	q.mu.Unlock()
+	isUndisturbed := q.singles.Load() < maxSingles/2
 	if len(waiting) >= foreach.MinBatch {
 		within, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
@@ -105,8 +143,27 @@ func (q *Queue) publishShared(ctx context.Context, kind callKind) {
 			}
 		})
 	}
+	q.mu.Lock()
+	q.sharing.calls -= len(calls)
+	if len(waiting) >= foreach.MinBatch {
+		q.sharing.batchEnd = time.Now()
+		if isUndisturbed {
+			q.sharing.noteBatch(time.Since(began))
+		}
+	}
+	q.mu.Unlock()
 	for _, c := range calls {
 		q.endCall(c.key)
 		close(c.result)
 	}
+}
+
+// isFilling reports whether the calls of a kind are too few for a batch after so many batchDelays,
+// but may fill one in time: at their present rate, or with the callers of a running batch.
+func (q *Queue) isFilling(kind callKind, delays int) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	calls := len(q.calls[kind])
+	mayFill := calls*maxBatchDelays >= delays*foreach.MinBatch || q.sharing.calls >= foreach.MinBatch
+	return calls < foreach.MinBatch && delays < maxBatchDelays && mayFill && q.sharing.isQuick()
 }

@@ -41,8 +41,9 @@ type callers struct {
 	calls sync.WaitGroup
 	alone atomic.Int32
 
-	mu     sync.Mutex
-	errors map[error]int
+	mu      sync.Mutex
+	errors  map[error]int
+	slowest time.Duration
 }
 
 // publish starts a call for the object with the given number. An individual publish also takes one
@@ -52,16 +53,17 @@ func (p *callers) publish(ctx context.Context, number int) {
 		ctx, cancel := overlay.WithDefaultTimeout(ctx)
 		defer cancel()
 		key := pointers.Key{GUID: idspace.Hash(fmt.Append(nil, number)), App: "files"}
-		alone := false
+		alone, began := false, time.Now()
 		err := p.share(ctx, shared, key, func() error {
 			alone = true
 			p.alone.Add(1)
 			time.Sleep(time.Second) // bubble: the test's virtual time
 			return nil
 		}, func() func(error) { return func(error) {} })
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.slowest = max(p.slowest, time.Since(began))
 		if !alone {
-			p.mu.Lock()
-			defer p.mu.Unlock()
 			p.errors[overlay.Cause(err)]++
 		}
 	})
@@ -88,17 +90,93 @@ func TestShareCoalescesConcurrentCalls(t *testing.T) {
 					p.publish(t.Context(), i)
 				}
 				p.calls.Wait()
+				synctest.Wait()
 				if took := time.Since(began); took > 1100*time.Millisecond {
 					t.Errorf("took %v", took)
 				}
 				if int(c.node.batches.Load()) != c.batches || int(p.alone.Load()) != c.alone || fmt.Sprint(p.errors) != fmt.Sprint(c.errors) {
 					t.Errorf("%d batches, %d alone, %v", c.node.batches.Load(), p.alone.Load(), p.errors)
 				}
-				if p.singles.Load() != 0 || len(p.Queue.calls) != 0 {
+				if p.singles.Load() != 0 || p.sharing.calls != 0 || len(p.Queue.calls) != 0 {
 					t.Errorf("%d calls and %d batches still registered", p.singles.Load(), len(p.Queue.calls))
 				}
 				p.Stop()
 			})
+		})
+	}
+}
+
+// A call waits for at most maxBatchDelays, and that long only if a batch is likely to result.
+func TestShareAtSteadyRates(t *testing.T) {
+	for _, c := range []struct {
+		interval, maxWait time.Duration
+		batches           bool
+	}{
+		{40 * time.Millisecond, 0, false},
+		{10 * time.Millisecond, batchDelay, false},
+		{1700 * time.Microsecond, batchDelay, false},
+		{1300 * time.Microsecond, maxBatchDelays * batchDelay, false},
+		{1200 * time.Microsecond, maxBatchDelays * batchDelay, true},
+		{100 * time.Microsecond, maxBatchDelays * batchDelay, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := new(slowNode)
+			p := &callers{Queue: newQueue(n.execute), errors: map[error]int{}}
+			defer p.Stop()
+			for i := range 500 {
+				p.publish(t.Context(), i)
+				time.Sleep(c.interval) // bubble: the test's virtual time
+			}
+			p.calls.Wait()
+			if p.slowest > time.Second+c.maxWait || (n.objects.Load() > 400) != c.batches {
+				t.Errorf("a call every %v: %d were batched, the slowest took %v", c.interval, n.objects.Load(), p.slowest)
+			}
+		})
+	}
+}
+
+// Each of 64 callers publishes one object after the other, and they begin 1 ms apart.
+func TestShareTakesAllCallsOnlyIfBatchesAreQuick(t *testing.T) {
+	const callers, each, single = 64, 50, 60 * time.Millisecond
+	for _, c := range []struct {
+		name        string
+		batch       time.Duration
+		least, most int32 // percentages of batched calls
+	}{
+		{"quick", single / 3, 90, 100},
+		{"slow", 2 * single, 0, 100 * (callers - maxSingles) / callers},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var batched atomic.Int32
+			q := newQueue(func(_ context.Context, _ Order, keys []pointers.Key, done func(pointers.Key, error)) {
+				batched.Add(int32(len(keys)))
+				time.Sleep(c.batch) // bubble: the test's virtual time
+				for _, key := range keys {
+					done(key, nil)
+				}
+			})
+			defer q.Stop()
+			alone := func() error {
+				time.Sleep(single) // bubble: the test's virtual time
+				return nil
+			}
+			var wg sync.WaitGroup
+			for i := range callers {
+				wg.Go(func() {
+					ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+					defer cancel()
+					for range each {
+						if err := q.share(ctx, shared, pointers.Key{GUID: idspace.ID{byte(i)}}, alone, func() func(error) { return func(error) {} }); err != nil {
+							t.Error(err)
+						}
+					}
+				})
+				time.Sleep(time.Millisecond) // bubble: the test's virtual time
+			}
+			wg.Wait()
+			if percent := 100 * batched.Load() / (callers * each); percent < c.least || percent > c.most {
+				t.Errorf("%s: %d%% of the calls were batched", c.name, percent)
+			}
 		})
 	}
 }
