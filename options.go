@@ -244,8 +244,8 @@ func WithSignedMessages() Option {
 }
 
 // WithSeparatePublishes makes [Node.PublishObject] always publish its object individually. By
-// default, when more than 32 calls are in flight, further calls wait 5 ms and then share a batch,
-// with common signatures and messages.
+// default, once 32 calls are in flight, calls wait 5 to 40 ms and then share a batch, with common
+// signatures and messages.
 func WithSeparatePublishes() Option {
 	return func(s *settings) error {
 		s.separate = true
