@@ -109,6 +109,7 @@ func newQueue(execute executor) *Queue {
 	q := &Queue{execute: execute, batches: job.NewGroup(), expires: map[idspace.ID]time.Time{}, calls: map[callKind][]sharedCall{}}
 	q.suspended = map[pointers.Key]*suspension{}
 	q.intents = map[pointers.Key]intent{}
+	q.sharing.calls = map[callKind]int{}
 	q.volatile = semaphore.NewWeighted(math.MaxInt64)
 	for i, orders := range laneOrders {
 		q.lanes[i] = lane{orders: orders, group: job.NewGroup(), wake: job.NewSignal(), backoff: foreach.NewBackoff()}

@@ -31,6 +31,12 @@ type sharedCall struct {
 	result chan error // closed without a value if the caller must publish individually
 }
 
+// isUrgent reports whether the longest wait would take more than a tenth of the call's time.
+func (c sharedCall) isUrgent() bool {
+	deadline, _ := c.ctx.Deadline()
+	return time.Until(deadline) < 10*maxBatchDelays*batchDelay
+}
+
 // A callKind identifies the calls that may share a batch.
 type callKind struct {
 	order Order // shared or sharedProvide
@@ -40,8 +46,8 @@ type callKind struct {
 // sharingState decides whether all calls share batches under load, and not only those beyond
 // maxSingles. That saves most of the work, but among distant nodes a batch takes longer.
 type sharingState struct {
-	calls    int       // waiting for a batch, or in one
-	batchEnd time.Time // of the latest batch
+	calls    map[callKind]int // in flight, individually or not
+	batchEnd time.Time        // of the latest batch
 	// The recent durations of an individual publish, and of a batch that has run beside few of them.
 	single, batch time.Duration
 }
@@ -50,8 +56,8 @@ func (s *sharingState) isQuick() bool { return s.batch <= s.single+batchDelay }
 
 // takesAll reports whether a call should wait for a batch. The callers of a batch return together,
 // so the load counts as high for a while after it.
-func (s *sharingState) takesAll(singles int) bool {
-	return s.isQuick() && (singles+s.calls >= maxSingles || time.Since(s.batchEnd) < maxBatchDelays*batchDelay)
+func (s *sharingState) takesAll(kind callKind) bool {
+	return s.isQuick() && (s.calls[kind] > maxSingles || time.Since(s.batchEnd) < maxBatchDelays*batchDelay)
 }
 
 func (s *sharingState) noteSingle(took time.Duration) {
@@ -65,7 +71,10 @@ func (s *sharingState) noteBatch(took time.Duration) { s.batch = min(took, cmp.O
 // share publishes an object by calling alone or, under load, in a batch with those of other calls.
 // startSpan traces the wait for the batch. ctx must have a deadline.
 func (q *Queue) share(ctx context.Context, o Order, key pointers.Key, alone func() error, startSpan func() (end func(error))) error {
-	if result := q.joinBatch(ctx, o, key); result != nil {
+	kind := callKind{o, key.App}
+	result := q.joinBatch(ctx, kind, key)
+	defer q.leave(kind)
+	if result != nil {
 		end := startSpan()
 		var err error
 		final := true
@@ -90,13 +99,12 @@ func (q *Queue) share(ctx context.Context, o Order, key pointers.Key, alone func
 }
 
 // joinBatch adds a call to the next batch. If the load is low or the queue has stopped, it counts
-// the call as an individual one and returns nil.
-func (q *Queue) joinBatch(ctx context.Context, o Order, key pointers.Key) <-chan error {
+// the call as an individual one and returns nil. Either way, the caller must call leave.
+func (q *Queue) joinBatch(ctx context.Context, kind callKind, key pointers.Key) <-chan error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	kind := callKind{o, key.App}
-	singles := int(q.singles.Load())
-	batched := singles >= maxSingles || q.sharing.takesAll(singles)
+	q.sharing.calls[kind]++
+	batched := q.singles.Load() >= maxSingles || q.sharing.takesAll(kind)
 	if batched && q.calls[kind] == nil {
 		batched = q.batches.Go(func() { q.publishShared(q.batches.Context(), kind) })
 	}
@@ -106,11 +114,19 @@ func (q *Queue) joinBatch(ctx context.Context, o Order, key pointers.Key) <-chan
 	}
 	c := sharedCall{ctx, key, make(chan error, 1)}
 	q.calls[kind] = append(q.calls[kind], c)
-	q.sharing.calls++
 	i := q.intents[key]
 	i.calls++ // The batch outlasts a caller that gives up, and must not undo its withdrawal.
 	q.intents[key] = i
 	return c.result
+}
+
+func (q *Queue) leave(kind callKind) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.sharing.calls[kind]--
+	if q.sharing.calls[kind] == 0 {
+		delete(q.sharing.calls, kind)
+	}
 }
 
 // publishShared collects the calls of a kind, and publishes their objects if they fill a batch.
@@ -142,16 +158,13 @@ func (q *Queue) publishShared(ctx context.Context, kind callKind) {
 				result <- err
 			}
 		})
-	}
-	q.mu.Lock()
-	q.sharing.calls -= len(calls)
-	if len(waiting) >= foreach.MinBatch {
+		q.mu.Lock()
 		q.sharing.batchEnd = time.Now()
 		if isUndisturbed {
 			q.sharing.noteBatch(time.Since(began))
 		}
+		q.mu.Unlock()
 	}
-	q.mu.Unlock()
 	for _, c := range calls {
 		q.endCall(c.key)
 		close(c.result)
@@ -163,7 +176,10 @@ func (q *Queue) publishShared(ctx context.Context, kind callKind) {
 func (q *Queue) isFilling(kind callKind, delays int) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	calls := len(q.calls[kind])
-	mayFill := calls*maxBatchDelays >= delays*foreach.MinBatch || q.sharing.calls >= foreach.MinBatch
-	return calls < foreach.MinBatch && delays < maxBatchDelays && mayFill && q.sharing.isQuick()
+	waiting, inFlight := q.calls[kind], q.sharing.calls[kind]
+	if len(waiting) >= foreach.MinBatch || inFlight < foreach.MinBatch || delays >= maxBatchDelays {
+		return false
+	}
+	mayFill := len(waiting)*maxBatchDelays >= delays*foreach.MinBatch || inFlight-int(q.singles.Load()) >= foreach.MinBatch
+	return mayFill && q.sharing.isQuick() && !slices.ContainsFunc(waiting, sharedCall.isUrgent)
 }

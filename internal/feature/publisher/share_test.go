@@ -97,7 +97,7 @@ func TestShareCoalescesConcurrentCalls(t *testing.T) {
 				if int(c.node.batches.Load()) != c.batches || int(p.alone.Load()) != c.alone || fmt.Sprint(p.errors) != fmt.Sprint(c.errors) {
 					t.Errorf("%d batches, %d alone, %v", c.node.batches.Load(), p.alone.Load(), p.errors)
 				}
-				if p.singles.Load() != 0 || p.sharing.calls != 0 || len(p.Queue.calls) != 0 {
+				if p.singles.Load() != 0 || len(p.sharing.calls) != 0 || len(p.Queue.calls) != 0 {
 					t.Errorf("%d calls and %d batches still registered", p.singles.Load(), len(p.Queue.calls))
 				}
 				p.Stop()
@@ -237,5 +237,57 @@ func TestAbandonedBatchYieldsToWithdrawal(t *testing.T) {
 		if len(p.intents) > 0 {
 			t.Errorf("%d intents remain", len(p.intents))
 		}
+	})
+}
+
+// Only calls of one application can share a batch, so those of others are no reason to wait.
+func TestShareWaitsOnlyForCallsOfItsKind(t *testing.T) {
+	const callers, each, took = 64, 10, 3 * time.Millisecond
+	for name, appOf := range map[string]func(caller int) int{
+		"four applications": func(caller int) int { return caller % 4 },
+		"one other caller":  func(caller int) int { return min(caller, 1) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			q := newQueue(new(slowNode).execute)
+			defer q.Stop()
+			alone := func() error {
+				time.Sleep(took) // bubble: the test's virtual time
+				return nil
+			}
+			var wg sync.WaitGroup
+			for i := range callers {
+				wg.Go(func() {
+					ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+					defer cancel()
+					key := pointers.Key{GUID: idspace.ID{byte(i)}, App: fmt.Sprint(appOf(i))}
+					for range each {
+						began := time.Now()
+						err := q.share(ctx, shared, key, alone, func() func(error) { return func(error) {} })
+						if err != nil || (i == 0 && time.Since(began) > took+batchDelay) {
+							t.Errorf("%s: %v after %v", name, err, time.Since(began))
+						}
+					}
+				})
+			}
+			wg.Wait()
+		})
+	}
+}
+
+// While a batch is held up, a call must not spend all its time waiting for that batch's callers.
+func TestShareMeetsAShortDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &callers{Queue: newQueue(new(slowNode).execute), errors: map[error]int{}}
+		defer p.Stop()
+		for i := range 3 * maxSingles {
+			p.publish(t.Context(), i)
+		}
+		time.Sleep(100 * time.Millisecond) // bubble: the test's virtual time
+		ctx, cancel := context.WithTimeout(t.Context(), 4*batchDelay)
+		defer cancel()
+		if err := p.share(ctx, shared, pointers.Key{App: "files"}, ctx.Err, func() func(error) { return func(error) {} }); err != nil {
+			t.Error(err)
+		}
+		p.calls.Wait()
 	})
 }
