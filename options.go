@@ -244,7 +244,7 @@ func WithSignedMessages() Option {
 }
 
 // WithSeparatePublishes makes [Node.PublishObject] always publish its object individually. By
-// default, once 32 calls are in flight, calls wait 5 to 40 ms and then share a batch, with common
+// default, once 32 calls are in flight, calls wait up to 40 ms and then share a batch, with common
 // signatures and messages.
 func WithSeparatePublishes() Option {
 	return func(s *settings) error {

@@ -132,7 +132,7 @@ func (q *Queue) leave(kind callKind) {
 // publishShared collects the calls of a kind, and publishes their objects if they fill a batch.
 func (q *Queue) publishShared(ctx context.Context, kind callKind) {
 	began := time.Now()
-	for delays := 1; job.Sleep(ctx, batchDelay) && q.isFilling(kind, delays); delays++ {
+	for delays := 1; q.awaitCalls(ctx, kind) && q.isFilling(kind, delays); delays++ {
 	}
 	q.mu.Lock()
 	calls := q.calls[kind]
@@ -169,6 +169,23 @@ func (q *Queue) publishShared(ctx context.Context, kind callKind) {
 		q.endCall(c.key)
 		close(c.result)
 	}
+}
+
+// awaitCalls waits for batchDelay, or until the calls of a kind fill a batch and have ceased to
+// arrive. Callers that wait for each result would otherwise idle for most of their time. It reports
+// whether ctx is still live.
+func (q *Queue) awaitCalls(ctx context.Context, kind callKind) bool {
+	end, before := time.Now().Add(batchDelay), 0
+	for time.Now().Before(end) && job.Sleep(ctx, batchDelay/10) {
+		q.mu.Lock()
+		waiting := len(q.calls[kind])
+		q.mu.Unlock()
+		if waiting >= foreach.MinBatch && waiting == before {
+			break
+		}
+		before = waiting
+	}
+	return ctx.Err() == nil
 }
 
 // isFilling reports whether the calls of a kind are too few for a batch after so many batchDelays,

@@ -291,3 +291,19 @@ func TestShareMeetsAShortDeadline(t *testing.T) {
 		p.calls.Wait()
 	})
 }
+
+// Once all callers wait for a batch, further delay only lowers their rate.
+func TestShareDoesNotDelayACompleteBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(slowNode)
+		p := &callers{Queue: newQueue(n.execute), errors: map[error]int{}}
+		defer p.Stop()
+		for i := range 3 * maxSingles {
+			p.publish(t.Context(), i)
+		}
+		p.calls.Wait()
+		if n.batches.Load() != 1 || p.slowest > time.Second+time.Millisecond {
+			t.Errorf("%d batches, and the slowest call took %v", n.batches.Load(), p.slowest)
+		}
+	})
+}
