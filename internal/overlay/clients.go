@@ -76,17 +76,21 @@ func (n *Node) clientsOf(ctx context.Context, object pointers.Key) (ids []idspac
 // a client whose routers this node does not know, so sendExact looks them up and tries again.
 func (n *Node) sendExact(ctx context.Context, req *env.SendRequest) (Delivery, error) {
 	const op = "route to node"
+	if err := checkMessage(op, req); err != nil {
+		return Delivery{}, err
+	}
 	ctx, cancel := WithDefaultTimeout(ctx)
 	defer cancel()
 	req.Exact = true
 	private, _ := n.protection(ctx, req.App, len(req.Prefix) == 0)
-	if private && checkMessage(op, req) == nil { // Send reports a bad message.
+	if private {
 		if err := n.meet(ctx, req.Key); err != nil {
 			return Delivery{}, err
 		}
 	}
 	req.Routers = n.P2P.RoutersOf(req.Key)
-	d, err := n.Send(ctx, op, req)
+	out, err := n.exchange(ctx, op, req, false)
+	d, err := n.deliveryOf(op, req, out, err)
 	if !errors.Is(err, ErrNoRoute) {
 		return d, err
 	}

@@ -28,7 +28,7 @@ type calls struct {
 // waiter holds the channels on which the caller of a request receives results.
 type waiter struct {
 	outcome chan *env.Outcome
-	found   chan *env.Found
+	found   chan *env.Found // nil for a message, which has no partial results
 }
 
 // maxFound is the number of unread partial results that are buffered per request. A lookup sends at
@@ -47,7 +47,7 @@ func (c *calls) len() int {
 
 // begin registers a new call with a random, non-zero 64-bit ID.
 func (c *calls) begin() (env.Call, waiter) {
-	w := waiter{outcome: make(chan *env.Outcome, 1), found: make(chan *env.Found, maxFound)}
+	w := waiter{outcome: make(chan *env.Outcome, 1)}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for {
@@ -112,7 +112,14 @@ func (c *calls) submit(ctx context.Context, request func(call env.Call, deadline
 		deadline = time.Now().Add(c.timeout)
 	}
 	call, w := c.begin()
-	if c.mailbox.PutContext(ctx, localTask{request(call, c.clock.of(deadline))}) {
+	l := request(call, c.clock.of(deadline))
+	if _, isMessage := l.(*env.SendRequest); !isMessage {
+		w.found = make(chan *env.Found, maxFound)
+		c.mu.Lock()
+		c.waiting[call] = w
+		c.mu.Unlock()
+	}
+	if c.mailbox.PutContext(ctx, localTask{l}) {
 		return &Pending{c, call, w}, nil
 	}
 	c.end(call)

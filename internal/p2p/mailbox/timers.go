@@ -12,8 +12,12 @@ import (
 type Timers struct {
 	queue   timerHeap
 	byKey   map[env.TimerKey]*timer
-	lastSeq uint64 // sequence number of the most recently set timer
+	lastSeq uint64   // sequence number of the most recently set timer
+	spare   []*timer // stopped ones, for reuse
 }
+
+// maxSpare is the number of stopped timers that are kept. Each message sets and stops several.
+const maxSpare = 256
 
 type timer struct {
 	key  env.TimerKey
@@ -33,7 +37,12 @@ func (t *Timers) Set(k env.TimerKey, at mono.Time) {
 		heap.Fix(&t.queue, e.slot)
 		return
 	}
-	e := &timer{key: k, at: at, seq: t.lastSeq}
+	if len(t.spare) == 0 {
+		t.spare = append(t.spare, new(timer))
+	}
+	e := t.spare[len(t.spare)-1]
+	t.spare = t.spare[:len(t.spare)-1]
+	*e = timer{key: k, at: at, seq: t.lastSeq}
 	t.byKey[k] = e
 	heap.Push(&t.queue, e)
 }
@@ -49,6 +58,9 @@ func (t *Timers) Stop(k env.TimerKey) {
 	if e, ok := t.byKey[k]; ok {
 		heap.Remove(&t.queue, e.slot)
 		delete(t.byKey, k)
+		if len(t.spare) < maxSpare {
+			t.spare = append(t.spare, e)
+		}
 	}
 }
 
