@@ -132,10 +132,15 @@ func (q *Queue) leave(kind callKind) {
 // publishShared collects the calls of a kind, and publishes their objects if they fill a batch.
 func (q *Queue) publishShared(ctx context.Context, kind callKind) {
 	began := time.Now()
-	for delays := 1; q.awaitCalls(ctx, kind) && q.isFilling(kind, delays); delays++ {
+	delays := 1
+	for q.awaitCalls(ctx, kind) && q.isFilling(kind, delays) {
+		delays++
 	}
 	q.mu.Lock()
 	calls := q.calls[kind]
+	if delays > 1 && len(calls) < foreach.MinBatch { // A long wait in vain counts as a slow batch.
+		q.sharing.noteBatch(time.Since(began) + q.sharing.single)
+	}
 	delete(q.calls, kind)
 	waiting := make(map[pointers.Key][]chan error)
 	var timeout time.Duration
