@@ -49,6 +49,7 @@ const roots = envtest.Roots
 //	                              neighbors die or leave
 //	place NODE=30ms …             set one-dimensional network coordinates
 //	zone NODE=eu/ber …            set the zones in node records
+//	light NODE                    give a node the weight 10
 //	silent NODE …                 neighbors become unresponsive
 //	accuse OBJECT SERVER          a neighbor reports the server dead
 //	bury SERVER                   this node declares the server dead
@@ -86,6 +87,7 @@ type harness struct {
 	store  *pointers.Store
 	links  *links
 	zones  map[string]string
+	light  map[string]int32 // weight offsets
 	cfg    locate.Config
 	l      *locate.Locator
 	calls  uint64
@@ -137,7 +139,7 @@ func (s *harness) Asked(_ env.Env, sv *pointers.Server) { s.Env.Line("asked for 
 func (s *harness) Sought(env.Env, pointers.Key) {}
 
 func newHarness(t testing.TB) *harness {
-	s := &harness{Harness: envtest.NewHarness(t), zones: make(map[string]string)}
+	s := &harness{Harness: envtest.NewHarness(t), zones: make(map[string]string), light: make(map[string]int32)}
 	s.links = &links{self: s.Env.Self, now: s.Env.Now, rtts: make(map[idspace.ID]time.Duration), silent: make(map[idspace.ID]mono.Time), places: make(map[idspace.ID]wire.Coord)}
 	s.router = routetest.New(s.Env)
 	s.router.Default = s.Env.ID("n1")
@@ -201,6 +203,8 @@ func (s *harness) run(t *testing.T, d *datadriven.TestData) string {
 		for _, a := range d.CmdArgs {
 			s.zones[a.Key] = a.Vals[0]
 		}
+	case "light":
+		s.light[d.CmdArgs[0].Key] = 10 - wire.DefaultWeight
 	case "accuse":
 		p := s.store.Find(pointers.Key{GUID: s.Object(d.CmdArgs[0].Key), App: "app"}, s.Env.ID(d.CmdArgs[1].Key))
 		s.store.RankLast(p.Server, s.Env.ID("gossip"), s.Env.Now())
@@ -353,7 +357,7 @@ func (s *harness) found(object, server string, rtt time.Duration, bad string) *w
 	return &wire.FoundReplica{
 		Pointer: envtest.Pointer(server, rec), Proof: proof, Under: under, Coord: s.links.place(id).Packed(), RttUs: uint64(rtt.Microseconds()),
 		Server: envtest.Seal(wire.NodeKind, node, &wire.NodeRecord{
-			Network: envtest.Network, Peer: []byte(node), Generation: 1, Version: 1, Zone: s.zones[node],
+			Network: envtest.Network, Peer: []byte(node), Generation: 1, Version: 1, Zone: s.zones[node], WeightOffset: s.light[node],
 		}),
 	}
 }

@@ -36,6 +36,7 @@ type probeState struct {
 	// neighbors and others are the numbers of probes that the measuring phase may still start.
 	neighbors, others int
 	end               mono.Time // when the lookup stops waiting for its probes
+	heldUntil         mono.Time // see holdsBack
 }
 
 // measure starts the measuring phase: it probes the most promising servers to learn their RTTs.
@@ -228,9 +229,19 @@ func (p *prober) forget(e env.Env, a *lookup) {
 
 func (a *lookup) hasChoice() bool { return len(a.found) > 1 }
 
-// hasWeights reports whether the servers differ in their weights.
-func (a *lookup) hasWeights() bool {
-	return slices.ContainsFunc(a.found, func(r *replica) bool { return r.node.Weight() != a.found[0].node.Weight() })
+// holdsBack reports whether the live local servers wait for the probes of the others, because a
+// caller that chooses by weight must get them together. A dead one costs gatherTime.
+func (a *lookup) holdsBack(e env.Env, isLocal func(*replica) bool) bool {
+	differs := func(r *replica) bool { return r.node.Weight() != a.found[0].node.Weight() }
+	isOpen := func(r *replica) bool { return isLocal(r) && (r.probing || r.needsProbe()) }
+	if !slices.ContainsFunc(a.found, differs) || !slices.ContainsFunc(a.found, isOpen) {
+		return false
+	}
+	if a.probes.heldUntil == 0 {
+		a.probes.heldUntil = e.Now().Add(gatherTime)
+		setTimer(e, timerHeld, a.Call, a.probes.heldUntil)
+	}
+	return e.Now() < a.probes.heldUntil
 }
 
 // streamLocal delivers the live servers that no other can meaningfully beat, if the caller has set
@@ -250,8 +261,7 @@ func (p *prober) streamLocal(e env.Env, a *lookup) {
 	isLocal := func(r *replica) bool {
 		return !r.streamed && !r.dead && !r.reportedDead && r.match >= bestMatch && r.RTT <= localRTT && !a.isBeyond(r)
 	}
-	// A caller that chooses by weight must get the servers together.
-	waits := a.hasWeights() && slices.ContainsFunc(a.found, func(r *replica) bool { return isLocal(r) && (r.probing || r.needsProbe()) })
+	waits := a.holdsBack(e, isLocal)
 	var local []env.Replica
 	for _, r := range a.found {
 		if !isLocal(r) {

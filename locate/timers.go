@@ -20,6 +20,7 @@ const (
 	timerPostponed
 	timerNearest // see watchNearest
 	timerNearby  // see askNearby
+	timerHeld    // see holdsBack
 )
 
 func setTimer(e env.Env, what uint8, call env.Call, at mono.Time) {
