@@ -127,6 +127,30 @@ func TestBalanceAndKill(t *testing.T) {
 	})
 }
 
+func TestCanaryAndDrain(t *testing.T) {
+	bubble(t, func(t *testing.T, o *tapestrytest.Overlay, client grpc_health_v1.HealthClient) {
+		old, canary := serve(t, o.Add("near")), serve(t, o.Add("near", tapestry.WithWeight(10)))
+		// The bounds are more than five standard deviations from the mean of 500 calls.
+		expect := func(least, most int32) {
+			t.Helper()
+			errs, _ := underLoad(client, func() { sleep(500 * time.Millisecond) })
+			got, others := canary.calls.Swap(0), old.calls.Swap(0)
+			if percent := 100 * got / (got + others); len(errs) > 0 || percent < least || percent > most {
+				t.Errorf("the canary has got %d calls and the other %d, want %d to %d%%; errors %v", got, others, least, most, errs)
+			}
+		}
+		expect(2, 17)
+		if err := old.node.SetWeight(0); err != nil {
+			t.Fatal(err)
+		}
+		sleep(30 * time.Second)
+		expect(100, 100)
+		canary.server.Stop()
+		sleep(time.Second)
+		expect(0, 0)
+	})
+}
+
 func TestRollingRestartFailsNoCall(t *testing.T) {
 	bubble(t, func(t *testing.T, o *tapestrytest.Overlay, client grpc_health_v1.HealthClient) {
 		replicas := []*replica{serve(t, o.Add("far")), serve(t, o.Add("near")), serve(t, o.Add("near"))}
