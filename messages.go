@@ -78,8 +78,8 @@ func OnlyWithin(rtt time.Duration) SendOption {
 // unless no reply arrives within 1.5 s and the message is resent. The [Delivery] does not include
 // the server's addresses. Raced cannot be combined with a zone option or [OnlyWithin].
 //
-// A race ignores weights, so a server with less than the default weight refuses it. A farther one
-// may then win, until repeated calls have learned the weights and go to one server each.
+// A race avoids servers with weight 0, but ignores other weights. If those differ, repeated calls
+// soon learn them, and then go to one server each.
 //
 // The message has no single recipient, so the members on its routes can read it and its reply.
 func Raced() SendOption { return func(s *sendOptions) { s.raced = true } }

@@ -79,6 +79,7 @@ type inbound struct {
 	seal     seal    // of the reply; zero unless the message was sealed
 	from     peerApp // the previous hop, and the message's application
 	id       uint64  // env.Upcall.ID
+	weighted bool    // wire.AppReply.Weighted
 	deadline mono.Time
 	polled   mono.Time // when the message or its last poll arrived
 }

@@ -77,8 +77,13 @@ const builtinAppPrefix = "/tapestry/"
 
 // hintToNearest returns a route hint for a raced message, which any server of the object may
 // handle. The hint redirects the message to the server with the shortest route from this node.
+// One with weight 0 would refuse it.
 func (c *Carrier) hintToNearest(e env.Env, r *wire.Routed, key pointers.Key, open func(idspace.ID) bool) (lead routing.Lead, ok bool) {
 	live := c.Store.Live(key, e.Now(), maxServers)
+	isDrained := func(p *pointers.Pointer) bool { return p.Server.Node().Weight() == 0 }
+	if slices.ContainsFunc(live, func(p *pointers.Pointer) bool { return !isDrained(p) && !p.Server.ReportedDead() }) {
+		live = slices.DeleteFunc(live, isDrained)
+	}
 	var routes []route
 	if len(live) > 0 {
 		lead.Key = live[0].Server.ID

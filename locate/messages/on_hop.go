@@ -72,8 +72,8 @@ func (c *Carrier) checkDelivery(e env.Env, u *env.Upcall, in inbound) wire.Refus
 		return wire.Refusal_REFUSAL_NO_ROUTE
 	case !u.GUID.IsZero() && !c.Served.Has(pointers.Key{GUID: u.GUID, App: u.App}):
 		return wire.Refusal_REFUSAL_STALE
-	case u.Race != 0 && c.recordOf(e, pointers.Key{GUID: u.GUID, App: u.App}, c.cfg.Self).Weight() < wire.DefaultWeight:
-		return wire.Refusal_REFUSAL_STALE // A race ignores weights, so the sender must choose after a lookup.
+	case c.racedWeight(e, u) == 0:
+		return wire.Refusal_REFUSAL_STALE // If no other server replies, the sender returns after a lookup.
 	case !c.hasRoomFor(in.from):
 		return wire.Refusal_REFUSAL_BUSY
 	case u.Race != 0 && !c.seen.add(e, u.Race):
@@ -109,6 +109,7 @@ func (c *Carrier) startHandler(e env.Env, u *env.Upcall, in inbound) {
 	c.ticket++
 	u.For, u.Ticket = env.Messages, c.ticket
 	in.id = u.ID
+	in.weighted = c.racedWeight(e, u) != wire.DefaultWeight
 	in.deadline = u.Deadline
 	in.polled = e.Now()
 	c.inbound[u.Ticket] = in

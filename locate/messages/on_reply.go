@@ -127,6 +127,9 @@ func (c *Carrier) complete(e env.Env, s *send, r *wire.Routed) {
 	} else {
 		o.Reply, o.Error = m.Payload, m.Error
 	}
+	if err == nil && m.Weighted && s.Choice.Selector != nil {
+		s.Choice.Selector.LearnWeights()
+	}
 	if s.lane != nil {
 		s.lane.onHandled(e.Now())
 	}

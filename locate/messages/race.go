@@ -45,6 +45,14 @@ func (c *Carrier) race(e env.Env, s *send) {
 	}
 }
 
+// racedWeight returns this node's weight if u is a raced copy, and otherwise the default.
+func (c *Carrier) racedWeight(e env.Env, u *env.Upcall) int {
+	if u.Race == 0 {
+		return wire.DefaultWeight
+	}
+	return c.recordOf(e, pointers.Key{GUID: u.GUID, App: u.App}, c.cfg.Self).Weight()
+}
+
 // raceToNear sends a copy of the message to each nearby neighbor that may store a pointer to the
 // object. These copies have Here set, so that the neighbor does not forward them toward a root.
 func (c *Carrier) raceToNear(e env.Env, s *send, body *wire.AppMessage) {
@@ -81,9 +89,6 @@ func (c *Carrier) newCopy(e env.Env, s *send, body *wire.AppMessage, salt int, n
 // first transmission may have been redirected to a different server.
 func (c *Carrier) copyFailed(e env.Env, s *send, r *wire.Routed) {
 	c.dropAttempt(s, env.Call(r.Call), r.Resent)
-	if r.Refusal == wire.Refusal_REFUSAL_STALE && s.racing && s.Choice.Selector != nil {
-		s.Choice.Selector.Refused(r.Refusal, true)
-	}
 	if len(s.earlier) == 0 && s.racing {
 		c.endRace(e, s)
 	}

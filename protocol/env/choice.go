@@ -28,6 +28,8 @@ type Selector interface {
 	// Select returns the index of the server for the next attempt. untried is not empty. After a
 	// decline, it returns -1 if none of them is likely to respond.
 	Select(untried []Replica) int
-	// Refused reports that the last attempt, or a raced copy, was not delivered.
+	// Refused reports that the last attempt was not delivered.
 	Refused(why wire.Refusal, byServer bool)
+	// LearnWeights reports that a server without the default weight has won a race.
+	LearnWeights()
 }

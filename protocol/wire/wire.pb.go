@@ -5981,7 +5981,9 @@ type AppReply struct {
 	Payload []byte                 `protobuf:"bytes,1,opt,name=payload,proto3" json:"payload,omitempty"`
 	Error   string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
 	// The handler has done nothing, so the sender may ask another server. error is set too.
-	Declined      bool `protobuf:"varint,3,opt,name=declined,proto3" json:"declined,omitempty"`
+	Declined bool `protobuf:"varint,3,opt,name=declined,proto3" json:"declined,omitempty"`
+	// The message was raced, and its server does not have the default weight.
+	Weighted      bool `protobuf:"varint,4,opt,name=weighted,proto3" json:"weighted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6033,6 +6035,13 @@ func (x *AppReply) GetError() string {
 func (x *AppReply) GetDeclined() bool {
 	if x != nil {
 		return x.Declined
+	}
+	return false
+}
+
+func (x *AppReply) GetWeighted() bool {
+	if x != nil {
+		return x.Weighted
 	}
 	return false
 }
@@ -8535,11 +8544,12 @@ const file_wire_proto_rawDesc = "" +
 	"\n" +
 	"sealed_app\x18\r \x01(\tR\tsealedApp\x12\x16\n" +
 	"\x06sealed\x18\x0e \x01(\fR\x06sealed\x12\x19\n" +
-	"\bseal_key\x18\x0f \x01(\fR\asealKey\"V\n" +
+	"\bseal_key\x18\x0f \x01(\fR\asealKey\"r\n" +
 	"\bAppReply\x12\x18\n" +
 	"\apayload\x18\x01 \x01(\fR\apayload\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x1a\n" +
-	"\bdeclined\x18\x03 \x01(\bR\bdeclined\"\x89\x01\n" +
+	"\bdeclined\x18\x03 \x01(\bR\bdeclined\x12\x1a\n" +
+	"\bweighted\x18\x04 \x01(\bR\bweighted\"\x89\x01\n" +
 	"\vStreamHello\x12\x10\n" +
 	"\x03app\x18\x01 \x01(\tR\x03app\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\fR\x04guid\x12<\n" +

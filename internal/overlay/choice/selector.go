@@ -62,7 +62,8 @@ func (s *Selector) Choose(raced bool) (env.Choice, bool) {
 func (s *Selector) mayRace(now time.Time) bool {
 	o := s.object
 	needsChoice := func(r env.Replica) bool {
-		return s.serverOf(r).IsPoor() || s.serverOf(r).Weight() != wire.DefaultWeight
+		weight := s.serverOf(r).Weight()
+		return s.serverOf(r).IsPoor() || weight == 0 || weight != s.serverOf(o.servers[0]).Weight()
 	}
 	if now.Before(o.expires) && slices.ContainsFunc(o.servers, needsChoice) {
 		o.skipRaceUntil = now.Add(listTTL)
@@ -115,10 +116,16 @@ func (s *Selector) Refused(why wire.Refusal, byServer bool) {
 	}
 	s.chooser.mu.Lock()
 	defer s.chooser.mu.Unlock()
-	if s.racing && s.attempt == nil && s.object.inUse() { // The server of a copy may have a low weight.
+	s.endAttempt(result, time.Now())
+}
+
+// LearnWeights implements env.Selector.
+func (s *Selector) LearnWeights() {
+	s.chooser.mu.Lock()
+	defer s.chooser.mu.Unlock()
+	if s.object.inUse() {
 		s.listNearest(listInterval, time.Now())
 	}
-	s.endAttempt(result, time.Now())
 }
 
 // noteTimeout records how long the caller has waited. If that was too short for a lookup, the next

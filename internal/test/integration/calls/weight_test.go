@@ -32,7 +32,11 @@ type weighted struct {
 func weightedObject(i int) tapestry.GUID { return tapestry.GUIDFromBytes([]byte(strconv.Itoa(i))) }
 
 func newWeighted(t *testing.T, home string, bystanders int, weights ...int) *weighted {
-	w := &weighted{Overlay: tapestrytest.NewOverlay(), t: t}
+	return newWeightedIn(t, tapestrytest.NewOverlay(), home, bystanders, weights...)
+}
+
+func newWeightedIn(t *testing.T, o *tapestrytest.Overlay, home string, bystanders int, weights ...int) *weighted {
+	w := &weighted{Overlay: o, t: t}
 	t.Cleanup(w.Close)
 	w.SetRTT("town", "near", 20*time.Millisecond)
 	w.SetRTT("town", "far", 80*time.Millisecond)
@@ -187,6 +191,59 @@ func TestWeightsEndARace(t *testing.T) {
 			}
 		}
 		w.expect((*weighted).raced, sameObject, 0.2, 0.2, 0.6, 0)
+	})
+}
+
+// Neither a low weight nor a drained neighbor makes the near servers lose a first race.
+func TestWeightsKeepARaceNear(t *testing.T) {
+	t.Parallel()
+	for name, weights := range map[string][]int{"low": {10, 10, 10, 100}, "drained": {0, 100, 0, 100}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWeighted(t, "town", 3, weights...)
+				far := 0
+				for object := range weightedObjects {
+					id, err := w.raced(object)
+					if err != nil {
+						t.Fatal(err)
+					}
+					if id == w.servers[3].ID() {
+						far++
+					}
+				}
+				if far > weightedObjects/10 {
+					t.Errorf("the far server has won %d of %d races", far, weightedObjects)
+				}
+			})
+		})
+	}
+}
+
+// In a private overlay, roots send only the names of the node records that a busy caller has.
+func TestWeightChangesInPrivateOverlay(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay(tapestry.WithTrustedMembers())
+		for range 4 {
+			o.Add("near")
+		}
+		w := newWeightedIn(t, o, "near", 0, 100, 100, 0, 100)
+		w.expect((*weighted).message, firstCalls, 0.5, 0.5, 0, 0)
+		for _, want := range []int{10, 0} {
+			if err := w.servers[0].SetWeight(want); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second)
+			for object := range weightedObjects {
+				for r, err := range w.caller.LocateObject(t.Context(), weightedObject(object), "app") {
+					if err != nil || (r.ID == w.servers[0].ID() && r.Weight != want) {
+						t.Fatalf("object %d: weight %d, %v; want %d", object, r.Weight, err, want)
+					}
+				}
+			}
+		}
+		w.set()
+		w.expect((*weighted).message, firstCalls, 0, 1, 0, 0)
 	})
 }
 
