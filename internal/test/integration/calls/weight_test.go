@@ -197,7 +197,7 @@ func TestWeightsEndARace(t *testing.T) {
 // Neither a low weight nor a drained neighbor makes the near servers lose a first race.
 func TestWeightsKeepARaceNear(t *testing.T) {
 	t.Parallel()
-	for name, weights := range map[string][]int{"low": {10, 10, 10, 100}, "drained": {0, 100, 0, 100}} {
+	for name, weights := range map[string][]int{"low": {10, 10, 10, 100}, "drained": {0, 0, 100, 100}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWeighted(t, "town", 3, weights...)
