@@ -68,6 +68,7 @@ func (p *prober) advance(e env.Env, a *lookup) {
 	if len(probe) > 0 {
 		p.limitProbes(e, a, probeTimeout)
 	}
+	p.limitFarProbes(e, a)
 	for _, r := range probe {
 		p.probe(e, a, r)
 	}

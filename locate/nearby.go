@@ -208,6 +208,15 @@ func (rs *responder) nearbyRTT(p *pointers.Pointer, server wire.Coord, by reques
 // may yet change the result.
 func (a *lookup) isBeyond(r *replica) bool { return a.Within > 0 && r.RTT > a.Within }
 
+// limitFarProbes shortens the wait if all probes are for servers that seem too far. One that is
+// near after all responds before a probe at the bound is overdue.
+func (p *prober) limitFarProbes(e env.Env, a *lookup) {
+	if a.Within > 0 && !slices.ContainsFunc(a.found, func(r *replica) bool { return r.probing && !a.isBeyond(r) }) {
+		a.probes.end = min(a.probes.end, e.Now().Add(gatherTime+overdueRTTs*a.Within))
+		setTimer(e, timerProbe, a.Call, a.probes.end)
+	}
+}
+
 // dropBeyond removes the servers that are too far. A nearby node has listed them, so this node's
 // distance may stem from a load that has passed. Repeated lookups refresh it.
 func (ls *lookups) dropBeyond(e env.Env, a *lookup) {
