@@ -38,6 +38,9 @@ or all servers are unreachable.`,
   tapestry locate --prefer eu/frankfurt 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("within") && q.Within == 0 { // The daemon would take it for no bound.
+				return control.Errorf(control.BadRequest, "--within 0: want a round-trip time such as 10ms, or omit the flag")
+			}
 			g, app, err := c.resolveObject(cmd, tapestry.AppID(app), args[0])
 			if err != nil {
 				return err
