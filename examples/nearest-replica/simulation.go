@@ -71,18 +71,41 @@ func simulate(ctx context.Context, out io.Writer) error {
 		return err
 	}
 
-	fmt.Fprintln(out, "\nA replica starts in paris. With OnlyWithin(5ms), calls find it, and no other once it withdraws.")
-	return stayNearby(ctx, client, overlay.Add(clientSite), out)
+	replica := overlay.Add(clientSite, tapestry.WithWeight(0))
+	if err := rollOut(ctx, client, replica, out); err != nil {
+		return err
+	}
+	return stayNearby(ctx, client, replica, out)
 }
 
-func stayNearby(ctx context.Context, client, replica *tapestry.Node, out io.Writer) error {
-	nearby := tapestry.OnlyWithin(5 * time.Millisecond)
+func rollOut(ctx context.Context, client, replica *tapestry.Node, out io.Writer) error {
+	fmt.Fprintln(out, "\nA replica starts in paris with WithWeight(0), so it gets no calls yet.")
 	if err := serve(ctx, replica, clientSite); err != nil {
 		return err
 	}
+	if err := askThrice(ctx, client, out); err != nil {
+		return err
+	}
+	fmt.Fprintln(out, "\nIt calls SetWeight(100), and the client soon follows.")
+	if err := replica.SetWeight(100); err != nil {
+		return err
+	}
+	for forecast := ""; !strings.HasPrefix(forecast, clientSite); {
+		var err error
+		if forecast, _, err = ask(ctx, client, "Lisbon"); err != nil {
+			return err
+		}
+	}
+	return askThrice(ctx, client, out)
+}
+
+func stayNearby(ctx context.Context, client, replica *tapestry.Node, out io.Writer) error {
+	fmt.Fprintln(out, "\nWith OnlyWithin(5ms), calls consider only that replica.")
+	nearby := tapestry.OnlyWithin(5 * time.Millisecond)
 	if err := askThrice(ctx, client, out, nearby); err != nil {
 		return err
 	}
+	fmt.Fprintln(out, "\nIt withdraws the object, and those calls fail at once.")
 	if err := replica.UnpublishObject(ctx, forecasts, app); err != nil {
 		return err
 	}
