@@ -212,13 +212,17 @@ func TestWithinCorrectsStaleDistance(t *testing.T) {
 		o := tapestrytest.NewOverlay(tapestry.WithTrustedMembers())
 		defer o.Close()
 		o.SetRTT("caller", "server", 60*time.Millisecond)
-		o.Add("other")
+		for range 6 { // One of them must have the pointer.
+			o.Add("other")
+		}
 		caller, server, g := o.Add("caller"), o.Add("server"), nodetest.Object(0)
 		if err := server.PublishObject(t.Context(), g, "app"); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Minute)
 		o.SetRTT("caller", "server", homeRTT)
+		time.Sleep(10 * time.Second) // Even the latest sample is now stale.
+
 		for range 2 { // A distance is refreshed at its second use.
 			_, _ = callWithin(t.Context(), 0, caller, g, regionBound)
 			time.Sleep(100 * time.Millisecond)
