@@ -42,7 +42,7 @@ func (n threeRegions) OneWay(a, b int) time.Duration {
 	if a < n.home && b < n.home {
 		return n.local / 2
 	}
-	return max((position(a) - position(b)).Abs(), time.Millisecond) / 2
+	return max((position(a)-position(b)).Abs(), time.Millisecond) / 2
 }
 
 // A region is the home region of an overlay.
