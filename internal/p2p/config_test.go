@@ -10,7 +10,7 @@ import (
 )
 
 func TestConfigDefaults(t *testing.T) {
-	without := []string{"Network", "Node", "Zone", "Generation", "Seeds", "Store", "Seed", "Allow", "Admission", "Secret", "Roster", "BulkConns", "Founding", "RoutedOnly", "NAT", "Tamper", "Observe", "MayPublish", "Mode", "Guests"}
+	without := []string{"Network", "Node", "Zone", "WeightOffset", "Generation", "Seeds", "Store", "Seed", "Allow", "Admission", "Secret", "Roster", "BulkConns", "Founding", "RoutedOnly", "NAT", "Tamper", "Observe", "MayPublish", "Mode", "Guests"}
 	c := reflect.ValueOf(Config{}.withDefaults())
 	for i := range c.NumField() {
 		name := c.Type().Field(i).Name
