@@ -220,7 +220,7 @@ paths:
           name: within
           in: query
           description: Return only servers within this round-trip time of the daemon, and ask only nodes that are about as near.
-          schema: {type: string, examples: [10ms]}
+          schema: {type: string, example: 10ms}
         - &limit {name: limit, in: query, description: "Without it, stores that are much farther than the nearest may be omitted.", schema: {type: integer, minimum: 1, maximum: 16, default: 4}}
         - &paths {name: paths, in: query, description: "All objects are paths, with or without `./`.", schema: {type: boolean, default: false}}
       responses:
