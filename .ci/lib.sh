@@ -120,7 +120,8 @@ install_conda() {
 
 # need_npm DIR sets $node_modules to the installed dependencies of DIR/package.json.
 need_npm() {
-	need node:nodejs npm
+	need node npm
+	[ "$(node -p 'parseInt(process.versions.node)')" -ge 26 ] || unavailable "this step requires Node.js 26, found $(node --version)"
 	cached "npm-${1##*/}" "$(node --version) $(cat "$1/package.json")" npm_install "$PWD/$1/package.json" ||
 		unavailable "npm could not install the dependencies of $1"
 	# shellcheck disable=SC2034 # used by callers

@@ -4,7 +4,7 @@
 #	docker run -v tapestry:/var/lib/tapestry -p 4160:4160/udp -p 4160:4160/tcp tapestry
 #
 # That creates a private overlay. To join one, add -e TAPESTRY_JOIN=TOKEN.
-FROM golang:1.26 AS build
+FROM golang:1.27 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

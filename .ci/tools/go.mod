@@ -1,7 +1,7 @@
 // The generators and linters have their own module, so that importers of tapestry do not depend on them.
 module tapestry-tools
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	google.golang.org/protobuf/cmd/protoc-gen-go
@@ -10,8 +10,8 @@ tool (
 
 require (
 	github.com/bufbuild/protocompile v0.14.1
-	github.com/getkin/kin-openapi v0.153.0
-	golang.org/x/tools v0.51.0
+	github.com/getkin/kin-openapi v0.154.0
+	golang.org/x/tools v0.54.0
 	google.golang.org/protobuf v1.36.12
 )
 
@@ -23,8 +23,8 @@ require (
 	github.com/santhosh-tekuri/jsonschema/v6 v6.0.3 // indirect
 	go.yaml.in/yaml/v4 v4.0.0 // indirect
 	golang.org/x/exp/typeparams v0.0.0-20231108232855-2478ac86f678 // indirect
-	golang.org/x/mod v0.41.0 // indirect
-	golang.org/x/sync v0.23.0 // indirect
+	golang.org/x/mod v0.44.0 // indirect
+	golang.org/x/sync v0.25.0 // indirect
 	golang.org/x/text v0.14.0 // indirect
 	honnef.co/go/tools v0.8.2 // indirect
 )

@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 60 # 30 for the run, and the rest for cold caches
     # The scripts install Debian packages, which requires root.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init
     steps:
       - uses: actions/checkout@v5
@@ -41,7 +41,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
       - run: go build -o "$RUNNER_TEMP/tapestry" ./cmd/tapestry
       - run: .ci/checks/smoke "$RUNNER_TEMP/tapestry"
       - run: go test ./...
@@ -58,7 +58,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
       - run: go build -o tapestry.exe ./cmd/tapestry
       - run: .ci/checks/smoke ./tapestry.exe
       - run: go test -timeout 30m ./...

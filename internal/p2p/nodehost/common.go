@@ -168,7 +168,7 @@ func (h *common) dialAtOnce(ctx context.Context, p peer.ID) (network.Conn, error
 	return h.host.Network().DialPeer(ctx, p)
 }
 
-// freeExpiredAddrs frees the addresses of former peers. The in-memory peerstore of go-libp2p v0.52
+// freeExpiredAddrs frees the addresses of former peers. The in-memory peerstore of go-libp2p v0.55
 // hides an expired address, but never collects it if its peer was once connected.
 func (h *common) freeExpiredAddrs() {
 	store := h.host.Peerstore()

@@ -29,7 +29,7 @@ const (
 // backoff. The loop lasts until one end measures the RTT. The remedy is here because a library
 // cannot patch a module of its users.
 //
-// The cause is in sentPacketHandler.ReceivedAck of quic-go v0.64, which resets ptoCount even if no
+// The cause is in sentPacketHandler.ReceivedAck of quic-go v0.67, which resets ptoCount even if no
 // newly acknowledged packet was ack-eliciting. TestWorkaroundIsStillNeeded tells when that changes.
 func isLooping(before, now counters) bool {
 	sendsData := now.sent-before.sent >= fullPacket

@@ -84,7 +84,7 @@ func unpack(t *testing.T, file string) (dir string, findings []string) {
 		t.Fatal(err)
 	}
 	dir = t.TempDir()
-	files := map[string]string{"go.mod": "module github.com/tapestry-dolr/tapestry\n\ngo 1.26.0\n"}
+	files := map[string]string{"go.mod": "module github.com/tapestry-dolr/tapestry\n\ngo 1.27.0\n"}
 	for _, f := range archive.Files {
 		files[f.Name] = string(f.Data)
 	}
