@@ -438,8 +438,7 @@ func ExampleOpError() {
 	server, _, done := pair()
 	defer done()
 	err := server.PublishObject(context.Background(), tapestry.GUIDFromBytes(nil), "")
-	var op *tapestry.OpError
-	if errors.As(err, &op) {
+	if op, ok := errors.AsType[*tapestry.OpError](err); ok {
 		fmt.Println(op.Op, op.ID.Short())
 	}
 	// Output: publish e3b0c442

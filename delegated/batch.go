@@ -172,7 +172,7 @@ func (b *batches) checkLookup(app tapestry.AppID, opts []tapestry.LocateOption) 
 
 // lookUp looks one object up. That counts as a request against the client's rate.
 func (b *batches) lookUp(ctx context.Context, q lookup, slots chan struct{}) batchResult {
-	result := batchResult{Object: q.text, Result: "unknown", ReplicasReply: ReplicasReply{GUID: q.guid, Replicas: []Replica{}}}
+	result := batchResult{Object: q.text, Result: "unknown", GUID: q.guid, Replicas: []Replica{}}
 	if awaitRate(ctx) != nil {
 		return result
 	}

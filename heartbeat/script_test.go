@@ -142,7 +142,7 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) {
 func (s *script) refs(t *testing.T, d *datadriven.TestData, names string) (packed []byte) {
 	generation := uint64(0)
 	d.MaybeScanArgs(t, "gen", &generation)
-	for _, name := range strings.Split(names, "+") {
+	for name := range strings.SplitSeq(names, "+") {
 		packed = wire.AppendRef(packed, wire.RefTo(s.ID(name), generation))
 	}
 	return packed

@@ -112,10 +112,8 @@ func (c collector) addReplica(a *lookup, f *wire.FoundReplica, via []idspace.ID,
 		return fmt.Errorf("in zone %q, not in %q", o.node.Zone, a.Zone)
 	}
 	c.merge(a, &replica{
-		Replica: env.Replica{
-			Server: o.server, Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Via: via, Coord: wire.CoordIn(f.Coord), Doors: f.Doors,
-			Sequence: o.sequence, Routers: o.node.Routers, Guests: o.node.Guests,
-		},
+		Server: o.server, Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Via: via, Coord: wire.CoordIn(f.Coord), Doors: f.Doors,
+		Sequence: o.sequence, Routers: o.node.Routers, Guests: o.node.Guests,
 		pointer:      f.Pointer,
 		node:         o.node,
 		match:        match,
@@ -133,10 +131,8 @@ func (c collector) addStored(a *lookup, o offer, now mono.Time) {
 	}
 	f := o.summary(now)
 	c.merge(a, &replica{
-		Replica: env.Replica{
-			Server: o.Server.ID, Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Coord: wire.CoordIn(f.Coord),
-			Sequence: o.Sequence(), Routers: node.Routers, Guests: node.Guests,
-		},
+		Server: o.Server.ID, Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Coord: wire.CoordIn(f.Coord),
+		Sequence: o.Sequence(), Routers: node.Routers, Guests: node.Guests,
 		pointer: o.Record(), node: node, match: o.match, reportedDead: f.Doubted,
 	}, now)
 }

@@ -284,7 +284,7 @@ func (s *harness) reply(d *datadriven.TestData) {
 		m.Trail = hop[:]
 	}
 	body := new(wire.LocateReply)
-	for _, found := range strings.Fields(strings.ReplaceAll(envtest.Arg(d, "found", ""), "/", " ")) {
+	for found := range strings.FieldsSeq(strings.ReplaceAll(envtest.Arg(d, "found", ""), "/", " ")) {
 		server, rtt, _ := strings.Cut(found, "~")
 		body.Replicas = append(body.Replicas, s.found(name, server, s.Duration(rtt), envtest.Arg(d, "bad", "")))
 	}

@@ -59,7 +59,7 @@ func (pl planner) observe(e env.Env, a *lookup, stored []offer, live int) *surro
 // some are live, for the whole list without asking any root.
 func (pl planner) hasCurrentList(e env.Env, key pointers.Key, stored []offer) bool {
 	request := env.LocateRequest{GUID: key.GUID, Goal: env.GoalHedgedEvery, Deadline: e.Now().Add(giveUpTime)}
-	a := &lookup{LocateRequest: request, key: key, evidence: evidence{roots: make([]rootState, pl.cfg.Roots)}}
+	a := &lookup{LocateRequest: request, key: key, roots: make([]rootState, pl.cfg.Roots)}
 	p := pl.observe(e, a, stored, len(stored)).plan()
 	return p.defers && len(p.own) > 0
 }

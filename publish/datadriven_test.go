@@ -85,7 +85,7 @@ func (d implausibleRoots) Doubts(_ env.Env, root, _ idspace.ID) bool { return d[
 
 // audited runs the "audited" command, which gives the Publisher the result of a placement audit.
 func (s *harness) audited(d *datadriven.TestData) {
-	m := &env.Audited{Audit: env.Audit{GUID: s.Object(d.CmdArgs[0].Key), App: "app"}, Roots: make([]env.Surrounding, roots)}
+	m := &env.Audited{GUID: s.Object(d.CmdArgs[0].Key), App: "app", Roots: make([]env.Surrounding, roots)}
 	for _, a := range d.CmdArgs[1:] {
 		if a.Key == "digits" {
 			m.Sample = true
@@ -99,7 +99,7 @@ func (s *harness) audited(d *datadriven.TestData) {
 		for _, val := range a.Vals {
 			what, names, _ := strings.Cut(val, ":")
 			at := map[string]*[]idspace.ID{"have": &m.Roots[salt].Have, "lack": &m.Roots[salt].Lack}[what]
-			for _, name := range strings.Split(names, "+") {
+			for name := range strings.SplitSeq(names, "+") {
 				*at = append(*at, s.Env.ID(name))
 			}
 		}
@@ -324,7 +324,7 @@ func (s *harness) arrive(d *datadriven.TestData) {
 	left, salt := s.Int(envtest.Arg(d, "left", "3600")), s.Int(envtest.Arg(d, "salt", "0"))
 	key := idspace.Hex.Salted(guid, int(s.Int(envtest.Arg(d, "key", fmt.Sprint(salt)))), roots)
 	var path []byte
-	for _, name := range strings.Split(envtest.Arg(d, "path", server), "/") {
+	for name := range strings.SplitSeq(envtest.Arg(d, "path", server), "/") {
 		hop := s.Env.ID(name)
 		path = append(path, hop[:]...)
 	}

@@ -55,9 +55,9 @@ func testCallEndsExactlyOnce(t *testing.T, trusting bool) {
 			},
 			"answer": func(rt *rapid.T) { replyAtRandom(rt, s) },
 			"audit": func(rt *rapid.T) {
-				m := &env.Audited{Audit: env.Audit{
+				m := &env.Audited{
 					GUID: object.Draw(rt, "guid"), App: "app", Salts: []int{0, 1, 2, 3}[:rapid.IntRange(1, 4).Draw(rt, "salts")],
-				}}
+				}
 				for range roots {
 					m.Roots = append(m.Roots, env.Surrounding{Have: someNodes(rt, s, "have"), Lack: someNodes(rt, s, "lack")})
 				}

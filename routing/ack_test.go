@@ -28,7 +28,7 @@ func TestAckCoversSeveralEnvelopes(t *testing.T) {
 		90_000: 10*time.Millisecond - wire.MaxAckWait, // the router caps the reported ack delay
 	} {
 		r, m, from := populatedRouter(t, 1000, links.New(links.Config{}.WithDefaults()))
-		e := &rttRecorder{sink: sink{rng: rand.New(rand.NewPCG(1, 1))}}
+		e := &rttRecorder{rng: rand.New(rand.NewPCG(1, 1))}
 		for range 4 {
 			m.Call++
 			r.OnRouted(e, from, m.Copy())

@@ -264,7 +264,7 @@ func (s *harness) route(m *wire.Routed, around string) {
 		return
 	}
 	var tried []idspace.ID
-	for _, name := range strings.Split(around, "+") {
+	for name := range strings.SplitSeq(around, "+") {
 		tried = append(tried, s.named(name))
 	}
 	s.Line("first hop %s", s.Of(s.router.RouteAround(s.recordingEnv, m, tried)))
@@ -293,12 +293,12 @@ func (s *harness) envelope(t *testing.T, d *datadriven.TestData) {
 	if d.HasArg("message") {
 		m.BodyKind = wire.BodyKind_BODY_MESSAGE
 	}
-	for _, name := range strings.Fields(strings.ReplaceAll(without, "+", " ")) {
+	for name := range strings.FieldsSeq(strings.ReplaceAll(without, "+", " ")) {
 		id := s.named(name)
 		m.Excluded = append(m.Excluded, id[:]...)
 	}
 	var last idspace.ID
-	for _, name := range strings.Fields(strings.ReplaceAll(path, "+", " ")) {
+	for name := range strings.FieldsSeq(strings.ReplaceAll(path, "+", " ")) {
 		last = s.named(name)
 		m.Path = append(m.Path, last[:]...)
 	}

@@ -64,7 +64,7 @@ func (p *pool) replica(id peer.ID) *replica {
 	if r := p.find(id); r != nil {
 		return r
 	}
-	r := &replica{pool: p, id: id, wake: job.NewSignal(), State: replicas.State{Connecting: true, Added: time.Now()}}
+	r := &replica{pool: p, id: id, wake: job.NewSignal(), Connecting: true, Added: time.Now()}
 	p.picker.Replicas = append(p.picker.Replicas, r)
 	p.dialer.jobs.Go(r.keepConnected)
 	p.updateAfter(p.picker.PreferenceTimeout)

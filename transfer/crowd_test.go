@@ -148,7 +148,7 @@ func (h *crowdHost) download(t *testing.T, d transfer.Download, servers []tapest
 
 func itemsOf(files [][]byte) (items []transfer.Item) {
 	for _, data := range files {
-		items = append(items, transfer.Item{GUID: tapestry.GUIDFromBytes(data), Checkpoint: transfer.Checkpoint{Size: int64(len(data))}})
+		items = append(items, transfer.Item{GUID: tapestry.GUIDFromBytes(data), Size: int64(len(data))})
 	}
 	if len(items) == 1 {
 		items[0].Size = 0

@@ -122,7 +122,7 @@ func TestOnlyReportersAdvance(t *testing.T) {
 
 func TestWindowFollowsDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := newQueue([]Item{{Checkpoint: Checkpoint{Size: 1 << 30}}})
+		q := newQueue([]Item{{Size: 1 << 30}})
 		s := &source{server: new(server), open: true, window: minWindow, requests: make(chan *task, maxRequests)}
 		q.assign(s, nil)
 		for _, want := range []int64{minWindow + ChunkSize, minWindow} {

@@ -278,7 +278,7 @@ func TestManyObjects(t *testing.T) {
 			for i := range 1500 {
 				data := fmt.Append(random(byte(i), rnd.IntN(100)+rnd.IntN(1000)/997*3*chunk), i)
 				files = append(files, data)
-				items = append(items, transfer.Item{GUID: tapestry.GUIDFromBytes(data), Checkpoint: transfer.Checkpoint{Size: int64(len(data))}})
+				items = append(items, transfer.Item{GUID: tapestry.GUIDFromBytes(data), Size: int64(len(data))})
 				switch rnd.IntN(10) {
 				case 0:
 					missing = append(missing, i)
@@ -364,7 +364,7 @@ func TestLocalChunksAreVerified(t *testing.T) {
 		}
 		var got []int
 		r.Write = func(c transfer.Chunk) error { got = append(got, len(c.Data)/chunk); return nil }
-		_, err := r.Run(t.Context(), []transfer.Item{{GUID: tapestry.GUIDFromBytes(data), Checkpoint: transfer.Checkpoint{Size: 5 * chunk}}})
+		_, err := r.Run(t.Context(), []transfer.Item{{GUID: tapestry.GUIDFromBytes(data), Size: 5 * chunk}})
 		if want := []int{0, 0, 1, 1, 0}; err != nil || !slices.Equal(got, want) {
 			t.Errorf("downloaded %v of the chunks, want %v: %v", got, want, err)
 		}

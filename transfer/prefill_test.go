@@ -114,7 +114,7 @@ func TestWrongPatchesAreRetriedTogether(t *testing.T) {
 	for i := range 100 {
 		data := random(1, 1000+i)
 		files = append(files, data)
-		items = append(items, transfer.Item{GUID: tapestry.GUIDFromBytes(data), Checkpoint: transfer.Checkpoint{Size: int64(len(data))}})
+		items = append(items, transfer.Item{GUID: tapestry.GUIDFromBytes(data), Size: int64(len(data))})
 	}
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, storeOf(files...))

@@ -44,7 +44,7 @@ func TestDecodeRequestLimits(t *testing.T) {
 func TestDecodeLargestDownloadRequest(t *testing.T) {
 	state := transfer.State(bytes.Repeat([]byte{1}, len(transfer.State{})))
 	text, err := json.Marshal(DownloadRequest{
-		Items:   slices.Repeat([]transfer.Item{{Checkpoint: transfer.Checkpoint{Size: 1, Offset: 1, State: state}}}, MaxDownloadItems),
+		Items:   slices.Repeat([]transfer.Item{{Size: 1, Offset: 1, State: state}}, MaxDownloadItems),
 		Local:   make([]transfer.LocalChunk, MaxDownloadItems),
 		Partial: make([]PartialChunk, MaxDownloadItems),
 		Share:   &Sharing{Paths: slices.Repeat([][][]byte{{{'a'}, {'b'}}}, MaxDownloadItems)},

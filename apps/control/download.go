@@ -189,7 +189,7 @@ func readFrame(in io.Reader, buf []byte, items int) (kind byte, f Frame, err err
 	if _, err := io.ReadFull(in, data); err != nil {
 		return 0, f, err
 	}
-	f = Frame{Chunk: transfer.Chunk{Item: int(h.Item), Checkpoint: h.Checkpoint}, Verified: h.Kind == frameVerified}
+	f = Frame{Item: int(h.Item), Checkpoint: h.Checkpoint, Verified: h.Kind == frameVerified}
 	switch h.Kind {
 	case frameDone:
 		f.Done = new(Fetched)

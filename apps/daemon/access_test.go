@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -28,9 +29,7 @@ type site struct {
 func newSite(t *testing.T, flags map[string]any) site {
 	t.Chdir(t.TempDir())
 	s := site{T: t, flags: map[string]any{"state": ".", "listen": "/ip4/127.0.0.1/tcp/0", "port_mapping": "false", "mirror_offline": "true"}}
-	for key, value := range flags {
-		s.flags[key] = value
-	}
+	maps.Copy(s.flags, flags)
 	return s
 }
 

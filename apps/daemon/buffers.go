@@ -14,7 +14,7 @@ const wantBuffer = 7 << 20
 // checkBuffers reads the size of the UDP buffers. A condition replaces quic-go's warning about
 // small ones, which does not mention the consequences.
 func (d *Daemon) checkBuffers() error {
-	d.examiner.examined.Store(&doctor.Daemon{ExamineReply: control.ExamineReply{Machine: buffersOf(d.cfg)}})
+	d.examiner.examined.Store(&doctor.Daemon{Machine: buffersOf(d.cfg)})
 	return os.Setenv("QUIC_GO_DISABLE_RECEIVE_BUFFER_WARNING", "true")
 }
 

@@ -20,7 +20,7 @@ func TestKeepNetwork(t *testing.T) {
 		store := datastore.NewMapDatastore()
 		d := &Daemon{cfg: config.Config{Network: "0123", FormerNetwork: "83"}, log: slog.New(slog.NewTextHandler(&log, nil))}
 		var errs []error
-		for _, key := range strings.Fields(c.written) {
+		for key := range strings.FieldsSeq(c.written) {
 			errs = append(errs, store.Put(t.Context(), datastore.NewKey(key), []byte{1}))
 		}
 		if err := errors.Join(append(errs, d.keepNetwork(store))...); err != nil || d.cfg.Network != c.want {

@@ -137,7 +137,7 @@ func (d *Daemon) inspectService(ctx context.Context, name string) control.Servic
 func (a *api) Watch(ctx context.Context, q control.LocateRequest, emit func(control.WatchEvent)) (last error) {
 	for replicas, err := range a.d.node.WatchObject(ctx, q.GUID, q.App, locateOptions(q)...) {
 		last = err
-		event := control.WatchEvent{LocateReply: control.LocateReply{GUID: q.GUID, Replicas: []control.Replica{}}}
+		event := control.WatchEvent{GUID: q.GUID, Replicas: []control.Replica{}}
 		for _, r := range replicas {
 			event.Replicas = append(event.Replicas, control.ReplicaOf(r))
 		}

@@ -30,9 +30,7 @@ func healthy() doctor.Readings {
 			Routes: []control.Route{{Seed: quicAddr + seedPeer, MTU: 1500}},
 		},
 		Daemon: &doctor.Daemon{
-			ExamineReply: control.ExamineReply{
-				Mode: "auto", Members: members, Process: control.Process{Files: 50, FileLimit: 65536, Memory: 100 << 20, MemoryLimit: 1 << 30},
-			},
+			Mode: "auto", Members: members, Process: control.Process{Files: 50, FileLimit: 65536, Memory: 100 << 20, MemoryLimit: 1 << 30},
 			Status: control.StatusReply{
 				Addrs: []string{quicAddr + seedPeer},
 				Node:  tapestry.Status{State: "active", Ready: true, Links: 3, MaxLinks: 160, Peer: peer.ID("p")},

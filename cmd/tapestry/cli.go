@@ -36,7 +36,7 @@ type cli struct {
 
 // run executes the command line and returns the exit code.
 func run(args []string) int {
-	c := &cli{UI: termui.UI{Out: os.Stdout, Err: os.Stderr}}
+	c := &cli{Out: os.Stdout, Err: os.Stderr}
 	root := c.root()
 	root.SetArgs(args)
 	root.SetOut(c.Out)

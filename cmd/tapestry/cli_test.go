@@ -134,7 +134,7 @@ func TestParseTarget(t *testing.T) {
 // find returns the subcommand with the given name.
 func find(t *testing.T, name string) *cobra.Command {
 	t.Helper()
-	cmd, _, err := (&cli{UI: termui.UI{Out: io.Discard, Err: io.Discard}}).root().Find([]string{name})
+	cmd, _, err := (&cli{Out: io.Discard, Err: io.Discard}).root().Find([]string{name})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,7 +152,7 @@ func TestDaemonHasFlagForEverySetting(t *testing.T) {
 }
 
 func TestHelpCoversEverySubcommand(t *testing.T) {
-	for _, cmd := range (&cli{UI: termui.UI{Out: io.Discard, Err: io.Discard}}).root().Commands() {
+	for _, cmd := range (&cli{Out: io.Discard, Err: io.Discard}).root().Commands() {
 		if cmd.Short == "" || cmd.RunE == nil {
 			t.Errorf("%s has no description or no RunE", cmd.Name())
 		}

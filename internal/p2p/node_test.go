@@ -115,7 +115,7 @@ var hostMethod = regexp.MustCompile(`internal/p2p/\w+\.\(`)
 // internal/p2p. A test that calls it must not be parallel.
 func hostGoroutines() (all []string) {
 	buf := make([]byte, 1<<20)
-	for _, g := range strings.Split(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
+	for g := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
 		if hostMethod.MatchString(g) {
 			all = append(all, g)
 		}

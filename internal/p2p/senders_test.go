@@ -17,7 +17,7 @@ func (relayedStream) Conn() network.Conn { return relayedConn{} }
 type relayedConn struct{ network.Conn }
 
 func (relayedConn) Stat() network.ConnStats {
-	return network.ConnStats{Stats: network.Stats{Limited: true}}
+	return network.ConnStats{Limited: true}
 }
 
 func TestRelayedLinksAreRejected(t *testing.T) {

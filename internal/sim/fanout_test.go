@@ -60,7 +60,7 @@ func newCrowd(t *testing.T, c Config) *crowd {
 	r := started(t, c)
 	w := &crowd{run: r, t: t, listeners: make(map[*world.Host]*listener), calls: make(map[env.Call]chan *env.Outcome)}
 	for _, m := range r.people.active {
-		l := &listener{Config: overlay.Config{Roots: 4, Acks: 3}, crowd: w, host: m.host, got: make(map[string]int)}
+		l := &listener{Roots: 4, Acks: 3, crowd: w, host: m.host, got: make(map[string]int)}
 		var err error
 		if l.Service, err = fanout.Open(t.Context(), l, fanout.Config{Self: m.host.ID(), RepairTime: time.Minute, RepairBytes: 64 << 20}); err != nil {
 			t.Fatal(err)

@@ -42,7 +42,7 @@ var parts = map[string]func(*node.Config){
 
 // Set reads names separated by commas.
 func (w *Without) Set(text string) error {
-	for _, name := range strings.Split(text, ",") {
+	for name := range strings.SplitSeq(text, ",") {
 		if parts[name] == nil {
 			return fmt.Errorf("%q: want some of %s", name, strings.Join(slices.Sorted(maps.Keys(parts)), ", "))
 		}

@@ -37,7 +37,7 @@ func newClient(seed uint64, interval time.Duration, near int, rates ...float64) 
 	c := &client{rng: rand.New(rand.NewPCG(seed, 1)), now: time.Unix(0, 0), interval: interval, failAfter: time.Millisecond}
 	c.Policy = Policy{NearFactor: 1.5, MinBackoff: 100 * time.Millisecond, MaxBackoff: 5 * time.Second}
 	for id, rate := range rates {
-		c.Replicas = append(c.Replicas, &server{id: id, fails: rate, State: State{Latency: time.Duration(min(id/near, 1))}})
+		c.Replicas = append(c.Replicas, &server{id: id, fails: rate, Latency: time.Duration(min(id/near, 1))})
 	}
 	return c
 }

@@ -56,10 +56,10 @@ func best(all []*model, now time.Time) []*model {
 func TestPickerAgreesWithModel(t *testing.T) {
 	for _, seed := range sizetest.Search(t, 0, 200) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		p := Picker[*model]{Policy: Policy{
+		p := Picker[*model]{
 			NearFactor: 2, NearSlack: 1, Hysteresis: 1, SpillAt: rng.IntN(3), PreferenceTimeout: 5,
 			MinBackoff: 10, MaxBackoff: 50,
-		}}
+		}
 		for id := range 1 + rng.IntN(8) {
 			p.Replicas = append(p.Replicas, &model{id: id})
 		}

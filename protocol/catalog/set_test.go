@@ -40,7 +40,7 @@ func newContents(t testing.TB, id ID, app string, numbers []int) Contents {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Contents{List: List{ID: id, App: app, Objects: objects}}
+	return Contents{ID: id, App: app, Objects: objects}
 }
 
 // A Set behaves like a map from objects to the segments that have them.

@@ -194,7 +194,7 @@ func TestReplayDoesNotExtendLease(t *testing.T) {
 // earlier tokens.
 func TestReplayIsCorrectedByNewerToken(t *testing.T) {
 	var s lease.Seen
-	for i := uint32(0); i < 10; i++ {
+	for i := range uint32(10) {
 		mustAccept(t, &s, i, at(time.Hour+time.Duration(i)*lease.Period))
 	}
 	made := mustAccept(t, &s, 40, at(time.Hour+10*lease.Period))

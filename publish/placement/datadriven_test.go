@@ -147,7 +147,7 @@ func (s *harness) do(d *datadriven.TestData) {
 
 // audited parses an "audited" command and delivers the audit result to the Placer.
 func (s *harness) audited(d *datadriven.TestData) {
-	m := &env.Audited{Audit: env.Audit{GUID: s.ID(d.CmdArgs[0].Key), App: "app"}, Roots: make([]env.Surrounding, roots)}
+	m := &env.Audited{GUID: s.ID(d.CmdArgs[0].Key), App: "app", Roots: make([]env.Surrounding, roots)}
 	for _, a := range d.CmdArgs[1:] {
 		salt, err := strconv.Atoi(a.Key)
 		if a.Key == "digits" {
@@ -164,7 +164,7 @@ func (s *harness) audited(d *datadriven.TestData) {
 		for _, val := range a.Vals {
 			what, names, _ := strings.Cut(val, ":")
 			at := map[string]*[]idspace.ID{"have": &m.Roots[salt].Have, "lack": &m.Roots[salt].Lack}[what]
-			for _, name := range strings.Split(names, "+") {
+			for name := range strings.SplitSeq(names, "+") {
 				*at = append(*at, s.ID(name))
 			}
 		}

@@ -18,7 +18,7 @@ func TestDirectReplicasExpire(t *testing.T) {
 	s.addNeighbor(s.ID("a"), time.Millisecond)
 	s.arrive(&datadriven.TestData{CmdArgs: []datadriven.CmdArg{{Key: "y"}}}, s.Self)
 	s.placer.OnAudited(s, &env.Audited{
-		Audit: env.Audit{GUID: s.ID("y"), App: "app"}, Roots: []env.Surrounding{{Lack: []idspace.ID{s.ID("far")}}, {Have: []idspace.ID{s.ID("far")}}, {}, {Lack: []idspace.ID{s.ID("other")}}},
+		GUID: s.ID("y"), App: "app", Roots: []env.Surrounding{{Lack: []idspace.ID{s.ID("far")}}, {Have: []idspace.ID{s.ID("far")}}, {}, {Lack: []idspace.ID{s.ID("other")}}},
 	})
 	if keys, nodes := s.placer.DirectReplicas(); keys != 2 || nodes != 2 {
 		t.Fatalf("%d direct replicas for %d keys, want 2 for 2", nodes, keys)

@@ -99,7 +99,7 @@ func objectRootedAt(node idspace.ID) (guid idspace.ID) {
 func (f *fixture) storeRun() (*runStates, *runState) { return f.storeRunOf(f.ID("x"), f.ID("y")) }
 
 func (f *fixture) storeRunOf(guids ...idspace.ID) (*runStates, *runState) {
-	u := pointers.SourceUpdate{Deposit: f.deposit(guids...), Offer: pointers.Offer{ID: 1, Version: 1, Keys: keyrange.All, Count: len(guids)}}
+	u := pointers.SourceUpdate{Deposit: f.deposit(guids...), ID: 1, Version: 1, Keys: keyrange.All, Count: len(guids)}
 	u.Copy = wire.Copy_COPY_RUN_SPARE
 	src := f.store.RunTable.PutSource(u, f.Now())
 	rs := &runStates{space: idspace.Hex, runTable: &f.store.RunTable, byRun: make(map[*pointers.Run]*runState)}
@@ -290,7 +290,7 @@ func TestReceiptsShareMessages(t *testing.T) {
 func TestOffersRepeatUntilPlaced(t *testing.T) {
 	f := newFixture(t)
 	rs, st := f.storeRun()
-	o := &offer{run: st, to: pointers.Destination{Peer: f.peer, Copy: wire.Copy_COPY_RUN_PATH}, extent: extent{current: keyrange.All}}
+	o := &offer{run: st, to: pointers.Destination{Peer: f.peer, Copy: wire.Copy_COPY_RUN_PATH}, current: keyrange.All}
 	of := &offers{branches: &f.store.Branches, links: f.links, leases: new(leases), holders: f.holders(), states: rs, byID: map[uint64]*offer{o.ID: o}}
 	of.revise(st, o)
 	repeatedAfter := func(version uint32) bool {

@@ -78,7 +78,7 @@ type transfer struct {
 }
 
 func (of *offers) add(e env.Env, st *runState, salt int, to pointers.Destination) *offer {
-	o := &offer{Offer: pointers.Offer{ID: e.Rand().Uint64(), Salt: salt}, run: st, to: to}
+	o := &offer{ID: e.Rand().Uint64(), Salt: salt, run: st, to: to}
 	o.generation = of.peers.Known(to.Peer).Generation
 	of.byID[o.ID] = o
 	if h := of.holders.ensure(to.Peer); h.generation == 0 {

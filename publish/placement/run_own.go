@@ -15,10 +15,10 @@ import (
 // serve offers an own run to this node, which is the first on every path.
 func (rn *runs) serve(e env.Env, seg *pointers.Segment, signed *wire.SignedRecord, rec *wire.BatchRecord) {
 	rn.mover.beforeDeposit(e, rn.self)
-	u := pointers.SourceUpdate{Deposit: pointers.Deposit{
+	u := pointers.SourceUpdate{
 		Server: rn.servers.own(e), From: rn.self, Copy: wire.Copy_COPY_RUN_PATH,
 		Signed: signed, Record: rec, TTLLeft: inSeconds(rec.TtlS), Deadline: forever,
-	}}
+	}
 	removed := seg.Contents().Removed
 	for salt := range rec.Salts() {
 		u.Offer = pointers.Offer{Salt: salt, Keys: rn.runTable.Span(seg, salt, rec.Salts()), Count: seg.Objects.Len()}

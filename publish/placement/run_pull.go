@@ -214,7 +214,7 @@ func (s *supplier) isPrompt(now mono.Time) bool { return now.Sub(s.pulls[0].bega
 // pullRange pulls what this node lacks of a source. If it has no capacity for that, it pulls the
 // objects of which it is the root, or else those that other nodes are waiting for.
 func (ps *pulls) pullRange(e env.Env, st *runState, in *inbound) {
-	p := &pull{request: request{keys: in.pullable()}, in: in}
+	p := &pull{keys: in.pullable(), in: in}
 	fits := func() (ok bool) {
 		var limit wire.Limit
 		limit, ok = ps.runTable.HasSpaceFor(st.Run, in.Branch.Peer, st.NumHeld()+in.estimate(p.keys)+st.margin)

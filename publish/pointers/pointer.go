@@ -216,7 +216,7 @@ func (p *Pointer) detach() {
 			Roots: t.Roots, name: t.name, app: t.app, guid: p.GUID(), objects: 1, bytesEach: t.bytesEach, memoryEach: t.memoryEach, header: t.header,
 		}
 		p.sliceEntry = sliceEntry{group: &group{
-			shared: shared{State: p.State, Latency: p.Latency}, Server: p.Server, slice: own,
+			State: p.State, Latency: p.Latency, Server: p.Server, slice: own,
 		}}
 	}
 }

@@ -124,7 +124,7 @@ func (t *RunTable) setSlices(r *Run, to []Slice, payer idspace.ID) {
 	for _, add := range to {
 		if !slices.Contains(kept, add) {
 			t.lastID++
-			seg := t.index.Add(catalog.Contents{List: catalog.List{ID: t.lastID, App: r.Record.App, Objects: add.List}})
+			seg := t.index.Add(catalog.Contents{ID: t.lastID, App: r.Record.App, Objects: add.List})
 			seg.State = r
 			r.slices = append(r.slices, heldSlice{add, r.isWhole(add.List), seg})
 		}

@@ -32,12 +32,10 @@ func newRun(t *testing.T, s *pointers.Store, server string, id, size int) (point
 	root := objects.Root()
 	like, _ := put{guid: "x", app: "a", server: "s1", sequence: 5}.record()
 	return pointers.SourceUpdate{
-		Offer: pointers.Offer{Keys: keyrange.All, Count: size},
-		Deposit: pointers.Deposit{
-			Server: updateServer(t, s, server, 1), From: named(server), Copy: wire.Copy_COPY_RUN_PATH, Signed: new(wire.SignedRecord),
-			Record:  &wire.BatchRecord{App: "a", Generation: like.Generation, Counter: like.Counter, Count: uint32(size), Roots: root[:]},
-			TTLLeft: time.Hour, Deadline: mono.Time(lease.TTL),
-		},
+		Keys: keyrange.All, Count: size,
+		Server: updateServer(t, s, server, 1), From: named(server), Copy: wire.Copy_COPY_RUN_PATH, Signed: new(wire.SignedRecord),
+		Record:  &wire.BatchRecord{App: "a", Generation: like.Generation, Counter: like.Counter, Count: uint32(size), Roots: root[:]},
+		TTLLeft: time.Hour, Deadline: mono.Time(lease.TTL),
 	}, pointers.Slice{List: objects, Keys: keyrange.All}
 }
 

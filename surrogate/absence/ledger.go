@@ -64,7 +64,7 @@ func New(cfg Config) *Ledger {
 	if cfg.Standing == nil {
 		cfg.Standing = func() Standing { return Standing{} }
 	}
-	l := &Ledger{cfg: cfg, evidence: evidence{space: cfg.Space, self: cfg.Self}}
+	l := &Ledger{cfg: cfg, space: cfg.Space, self: cfg.Self}
 	closest := leafset.New(cfg.Self, SavedPerSide)
 	for _, id := range cfg.Saved {
 		closest.Insert(id)

@@ -159,7 +159,7 @@ func serving(t *testing.T, data string, count int) (*paper, tapestry.GUID) {
 	for i := range count {
 		shelf := new(content.Shelf)
 		shelf.Put(item)
-		p.servers = append(p.servers, &server{Server: content.Server{Node: tapestry.ID{byte(i + 1)}, Shelf: shelf}})
+		p.servers = append(p.servers, &server{Node: tapestry.ID{byte(i + 1)}, Shelf: shelf})
 	}
 	return p, item.GUID
 }
@@ -261,7 +261,7 @@ func TestAServerSaysWhyItServesNoMore(t *testing.T) {
 				if delete(files, "secret/path"); test.now != nil {
 					files["secret/path"] = test.now
 				}
-				p := &paper{servers: []*server{{Server: content.Server{Node: tapestry.ID{1}, Shelf: shelf}}}}
+				p := &paper{servers: []*server{{Node: tapestry.ID{1}, Shelf: shelf}}}
 				_, err = content.Fetch(t.Context(), p, item.GUID, new(memory))
 				if err == nil || !strings.HasSuffix(err.Error(), test.want) || strings.Contains(err.Error(), "secret") {
 					t.Errorf("%v, want %s", err, test.want)

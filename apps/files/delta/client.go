@@ -62,7 +62,7 @@ func NewPlan(ctx context.Context, c Config, items []transfer.Item) *Plan {
 	if err != nil || len(servers) == 0 {
 		return nil
 	}
-	p := &Plan{sources: sources{network: c.Network, guid: g, servers: servers}, files: all, open: c.Basis, spool: spool{dir: c.Dir}}
+	p := &Plan{network: c.Network, guid: g, servers: servers, files: all, open: c.Basis, spool: spool{dir: c.Dir}}
 	p.askSizes(ctx, useful)
 	if c.Crowd {
 		p.crowd = crowdOf(all)

@@ -147,7 +147,7 @@ func (d *fakeDaemon) Download(_ context.Context, q control.DownloadRequest, emit
 		}
 		states := slices.Concat([]transfer.State{{}}, o.States)
 		for n := (cmp.Or(item.Offset, o.Size) - 1) / mib; n >= 0; n-- {
-			c := transfer.Chunk{Item: i, Checkpoint: transfer.Checkpoint{Size: o.Size, Offset: n * mib, State: states[n]}}
+			c := transfer.Chunk{Item: i, Size: o.Size, Offset: n * mib, State: states[n]}
 			if !local[transfer.LocalChunk{Item: i, Offset: c.Offset, Before: states[n], After: states[n+1]}] {
 				c.Data = make([]byte, min(mib, o.Size-c.Offset))
 				o.Data.ReadAt(c.Data, c.Offset)

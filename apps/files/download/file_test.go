@@ -37,7 +37,7 @@ func (d *fakeDaemon) Download(_ context.Context, q control.DownloadRequest, emit
 		if at.Offset > 0 {
 			at.State = h.States()[at.Offset/transfer.ChunkSize-1]
 		}
-		if err := emit(control.Frame{Chunk: transfer.Chunk{Checkpoint: at, Data: d.data[at.Offset:end]}, Verified: true}); err != nil {
+		if err := emit(control.Frame{Checkpoint: at, Data: d.data[at.Offset:end], Verified: true}); err != nil {
 			return err
 		}
 		end = at.Offset

@@ -149,7 +149,7 @@ func (r *restorer) request(ctx context.Context, entries []folder.Entry) error {
 }
 
 func (r *restorer) itemOf(e folder.Entry) transfer.Item {
-	item := transfer.Item{GUID: tapestry.GUID(e.SHA256[:]), Checkpoint: transfer.Checkpoint{Size: e.Size}}
+	item := transfer.Item{GUID: tapestry.GUID(e.SHA256[:]), Size: e.Size}
 	if e.Size <= transfer.ChunkSize {
 		return item
 	}

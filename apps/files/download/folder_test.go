@@ -41,8 +41,8 @@ func TestTooLargeForDisk(t *testing.T) {
 		}
 	}
 	for _, f := range []control.Frame{
-		{Chunk: transfer.Chunk{Checkpoint: transfer.Checkpoint{Size: size, Offset: size - transfer.ChunkSize}, Data: data}, Verified: true},
-		{Chunk: transfer.Chunk{Checkpoint: transfer.Checkpoint{Size: size}, Data: data}},
+		{Size: size, Offset: size - transfer.ChunkSize, Data: data, Verified: true},
+		{Size: size, Data: data},
 	} {
 		d := downloadFunc{f: func(_ control.DownloadRequest, emit func(control.Frame) error) error {
 			return emit(f)

@@ -50,9 +50,9 @@ func TestRandomHistories(t *testing.T) {
 					folder.Must(t, os.Remove(filepath.Join(w.dst, p)))
 				}
 				clear(w.mine)
-				w.get(attempt{Options: folder.Options{Update: true}, servers: []server{{}}})
+				w.get(attempt{Update: true, servers: []server{{}}})
 				w.edit(true)
-				w.get(attempt{Options: folder.Options{Update: true, Delete: true, Perms: true}, servers: []server{{}}})
+				w.get(attempt{Update: true, Delete: true, Perms: true, servers: []server{{}}})
 			})
 		})
 	}
@@ -239,7 +239,7 @@ func (w *world) round() {
 		folder.SetWritable(w.T, w.dst, false)
 		w.readOnly = true
 	}
-	a := attempt{Options: folder.Options{Update: w.IntN(4) > 0, Force: w.IntN(3) == 0, Times: w.IntN(2) == 0}}
+	a := attempt{Update: w.IntN(4) > 0, Force: w.IntN(3) == 0, Times: w.IntN(2) == 0}
 	for w.IntN(4) == 0 {
 		a.exclude = append(a.exclude, patterns[w.IntN(len(patterns))].text)
 	}
@@ -264,7 +264,7 @@ func (w *world) round() {
 // left unlocked.
 func (w *world) finishReadOnly() {
 	if w.readOnly {
-		w.get(attempt{Options: folder.Options{Update: true}, servers: []server{{}}})
+		w.get(attempt{Update: true, servers: []server{{}}})
 		folder.SetWritable(w.T, w.dst, true)
 		w.readOnly = false
 	}

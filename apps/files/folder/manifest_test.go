@@ -107,7 +107,7 @@ func TestSizeLimit(t *testing.T) {
 		if _, err := cutHeader(b[:size]); err != want {
 			t.Errorf("decoding %d bytes: %v", size, err)
 		}
-		s := scan{Listing: Listing{Manifest: of()}, size: size - len("d a\n")}
+		s := scan{Manifest: of(), size: size - len("d a\n")}
 		if err := s.list(e); !errors.Is(err, want) {
 			t.Errorf("scanning %d bytes: %v", size, err)
 		}
@@ -119,7 +119,7 @@ func TestCountLimits(t *testing.T) {
 		{files: MaxFiles - 1}: nil, {files: MaxFiles}: errTooManyFiles,
 		{entries: MaxEntries - 2}: nil, {entries: MaxEntries - 1}: errTooMany,
 	} {
-		s := scan{Listing: Listing{Manifest: of()}, count: count}
+		s := scan{Manifest: of(), count: count}
 		if err := s.list(file("d/f", "")); !errors.Is(err, want) {
 			t.Errorf("after %+v: %v", count, err)
 		}

@@ -85,7 +85,7 @@ func (c Scanner) Scan(ctx context.Context, dir string) (Listing, error) {
 	if err := cmp.Or(excludeErr, includeErr, topErr, err); err != nil {
 		return Listing{}, err
 	}
-	s := scan{Scanner: c, Listing: Listing{Manifest: new(Manifest)}, top: top, patterns: patterns, include: include, size: len(header)}
+	s := scan{Scanner: c, Manifest: new(Manifest), top: top, patterns: patterns, include: include, size: len(header)}
 	s.absolute = slices.DeleteFunc(slices.Clone(patterns), func(p pattern) bool { return !isRooted(p.text) || !strings.Contains(p.literal, "/") })
 	s.Entries = slices.Grow(s.Entries, c.Expected)
 	s.known = slices.Grow(s.known, c.Expected)

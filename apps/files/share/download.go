@@ -76,7 +76,7 @@ func (s *Service) Download(ctx context.Context, q control.DownloadRequest, emit 
 		if done[i] {
 			continue
 		}
-		frame := control.Frame{Chunk: transfer.Chunk{Item: i}}
+		frame := control.Frame{Item: i}
 		if failing.IsZero() || time.Since(failing) < outageTimeout { // Otherwise the rest fail alike.
 			var got control.Fetched
 			got, failure = s.fetch(ctx, q, i, emit)
@@ -125,7 +125,7 @@ func (s *Service) downloadFromFolder(ctx context.Context, q control.DownloadRequ
 		if !ok {
 			remote = append(remote, q.Items[i])
 			indexes = append(indexes, i)
-		} else if err := emit(control.Frame{Chunk: transfer.Chunk{Item: i}, Done: &got}); err != nil {
+		} else if err := emit(control.Frame{Item: i, Done: &got}); err != nil {
 			return err
 		}
 	}
@@ -270,7 +270,7 @@ func (s *frameSink) Write(p []byte) (int, error) {
 	s.resume = transfer.Checkpoint{Size: s.resume.Size} // These bytes may overwrite verified ones.
 	for part := range slices.Chunk(p, transfer.ChunkSize) {
 		at := transfer.Checkpoint{Size: s.size, Offset: s.offset}
-		if err := s.emit(control.Frame{Chunk: transfer.Chunk{Item: s.item, Checkpoint: at, Data: part}}); err != nil {
+		if err := s.emit(control.Frame{Item: s.item, Checkpoint: at, Data: part}); err != nil {
 			return 0, err
 		}
 		s.offset += int64(len(part))

@@ -209,8 +209,8 @@ func TestUnmountedDiskIsRecognized(t *testing.T) {
 	f.fill("moved/a")
 	const table = "r / ext4\nd /mnt ext4\nd /mnt/d/my\\040disk vfat\nd /mnt/d/moved xfs\nd /mnt/d/excluded xfs\nd /mnt/dd xfs\n"
 	sh := &sharedFolder{
-		shareRecord: shareRecord{Dir: f.dir, Resolved: "/mnt/d", Mounts: parseMounts(table, "/mnt/d")},
-		files:       []sharedFile{{path: filepath.Join(f.dir, "moved/a")}, {path: filepath.Join(f.dir, "my disk/b")}},
+		Dir: f.dir, Resolved: "/mnt/d", Mounts: parseMounts(table, "/mnt/d"),
+		files: []sharedFile{{path: filepath.Join(f.dir, "moved/a")}, {path: filepath.Join(f.dir, "my disk/b")}},
 	}
 	for point, refused := range map[string]bool{"/mnt": true, "/mnt/d/my disk": true, "/mnt/d/moved": false, "/mnt/d/excluded": false, "/mnt/dd": false} {
 		next := sh.shareRecord
@@ -279,8 +279,8 @@ func TestEmptiedDirectoryIsNoMountPoint(t *testing.T) {
 	dir := t.TempDir()
 	for age, refused := range map[time.Duration]bool{-time.Hour: false, time.Hour: true} {
 		sh := &sharedFolder{
-			shareRecord: shareRecord{Dir: dir, Shared: time.Now().Add(age)},
-			files:       []sharedFile{{path: filepath.Join(dir, "sub/a")}},
+			Dir: dir, Shared: time.Now().Add(age),
+			files: []sharedFile{{path: filepath.Join(dir, "sub/a")}},
 		}
 		if err := sh.checkMounted(sh.shareRecord, new(folder.Manifest)); err != nil != refused {
 			t.Errorf("last changed %v before it was shared: %v", age, err)

@@ -147,10 +147,10 @@ func TestPublishForgetsDeletedFilesBelowFormerMountPoint(t *testing.T) {
 		{mounted, "left moved", "", "kept left moved"},
 		{root, "", "left moved", "kept left moved"},
 	} {
-		for _, name := range strings.Fields(step.write) {
+		for name := range strings.FieldsSeq(step.write) {
 			f.write(name, name, longAgo)
 		}
-		for _, name := range strings.Fields(step.remove) {
+		for name := range strings.FieldsSeq(step.remove) {
 			f.must(os.Remove(filepath.Join(f.dir, name)))
 		}
 		_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{f.dir}}, fixedTable(step.table))

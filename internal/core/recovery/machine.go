@@ -113,7 +113,7 @@ type state struct {
 
 // New returns a Machine that is idle.
 func New(cfg Config, peers Peers, random *rand.Rand) *Machine {
-	m := &Machine{state: state{cfg: cfg, peers: peers, random: random, role: cfg.Role}}
+	m := &Machine{cfg: cfg, peers: peers, random: random, role: cfg.Role}
 	s := &m.state
 	m.search, m.restart = searcher{state: s}, restartDialer{state: s}
 	m.seeds = seedList{state: s, search: &m.search, unconfigured: true}

@@ -21,7 +21,7 @@ func with(r *Roster, statements ...Statement) *Roster {
 }
 
 func requestOf(host, invitation int) Signed {
-	return Signed{Statement: Statement{Kind: Request, Host: idOf(host)}, Signer: idOf(invitation)}
+	return Signed{Kind: Request, Host: idOf(host), Signer: idOf(invitation)}
 }
 
 const none = -1

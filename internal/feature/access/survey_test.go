@@ -31,9 +31,9 @@ func TestLargestReportFitsInAReply(t *testing.T) {
 
 func TestNoticeKeepsTheLatestRemoval(t *testing.T) {
 	for _, count := range []int{1, 200, 300, 2000} {
-		all := []roster.Signed{{Statement: roster.Statement{Kind: roster.Locked}, Envelope: []byte("lock")}}
+		all := []roster.Signed{{Kind: roster.Locked, Envelope: []byte("lock")}}
 		for i := range count {
-			all = append(all, roster.Signed{Statement: roster.Statement{Kind: roster.Removed, At: int64(i + 1)}, Envelope: fmt.Appendf(nil, "%200d", i)})
+			all = append(all, roster.Signed{Kind: roster.Removed, At: int64(i + 1), Envelope: fmt.Appendf(nil, "%200d", i)})
 		}
 		var got [][]byte
 		b := encodeNotice(new(roster.Roster).With(all))

@@ -24,7 +24,7 @@ func TestUnseenPrefersDeliverableMessages(t *testing.T) {
 	}
 	const last, first = 10, 5 * minJump // the last one handled of the old run; the new run's first
 	var from stream
-	s.lines[from] = &line{order: order{closed: between(0, first+1), unknown: between(last+1, first)}}
+	s.lines[from] = &line{closed: between(0, first+1), unknown: between(last+1, first)}
 	for _, c := range []struct {
 		name          string
 		offered, want spans

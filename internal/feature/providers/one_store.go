@@ -148,7 +148,7 @@ func (f *finder) newPicker(some []env.Replica) *replicas.Picker[*candidate] {
 		if !f.service.stores.MayHave(r, f.object.App) {
 			continue
 		}
-		c := &candidate{server: r, State: replicas.State{Latency: r.RTT}}
+		c := &candidate{server: r, Latency: r.RTT}
 		c.SetWeight(node.WeightOf(r))
 		switch match, _ := replicas.ZoneMatch(f.zone, node.RecordOf(r).GetZone()); {
 		case r.Server == node.Self:

@@ -11,7 +11,7 @@ import (
 
 // sendUpdate records the next update of a writer, given the clocks of the value that it builds on.
 func sendUpdate(w *writer, base ...*wire.Clock) update {
-	u := update{Value: Value{Bytes: []byte("value")}}
+	u := update{Bytes: []byte("value")}
 	u.clock, u.prior = w.next(base)
 	w.sent(u.clock, u.Value)
 	return u

@@ -61,7 +61,7 @@ func TestSlowWatcherDelaysOnlyItself(t *testing.T) {
 
 func TestRenewalDoesNotSuppressNotification(t *testing.T) {
 	const a, b = 1, 2
-	s, sub := New(&overlay.Node{Config: overlay.Config{Roots: 4, Acks: 3}}, nil), &subscription{}
+	s, sub := New(&overlay.Node{Roots: 4, Acks: 3}, nil), &subscription{}
 	s.recordReply(sub, a)
 	s.recordReply(sub, a)
 	if sub.unsure || len(s.dirty) != 0 {

@@ -20,7 +20,7 @@ func TestLookupIsRepeatedOnceUnlessAllRootsNotify(t *testing.T) {
 		4: {0, notifiedAt},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := New(&overlay.Node{Config: overlay.Config{Roots: 4, Acks: 3}}, nil)
+			s := New(&overlay.Node{Roots: 4, Acks: 3}, nil)
 			w := &watch{changed: job.NewSignal(), roots: make([]rootState, 4)}
 			for salt := range subscribed {
 				w.roots[salt].id = idspace.ID{1}

@@ -163,7 +163,7 @@ func TestSavedRoster(t *testing.T) {
 }
 
 func TestCatchUp(t *testing.T) {
-	r := new(roster.Roster).With([]roster.Signed{{Statement: roster.Statement{Kind: roster.Removed, Host: idspace.ID{'x'}}}})
+	r := new(roster.Roster).With([]roster.Signed{{Kind: roster.Removed, Host: idspace.ID{'x'}}})
 	for _, c := range []struct {
 		former, caughtUp, catchingUp, off string // a letter for each host
 		over                              bool

@@ -141,7 +141,7 @@ func (m *Monitor) add(n network.Network, c network.Conn) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.conns[c] = &conn{Conn: c, owner: n, quic: isQUIC(c), read: read, suspicion: suspicion{last: read()}, gone: c.IsClosed()}
+	m.conns[c] = &conn{Conn: c, owner: n, quic: isQUIC(c), read: read, last: read(), gone: c.IsClosed()}
 	m.added.Notify()
 }
 

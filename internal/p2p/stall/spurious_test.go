@@ -106,7 +106,7 @@ func TestDatagramsAreBounded(t *testing.T) {
 			p := newPair(t, p2ptest.Config{})
 			m, received := countDatagrams(t, p)
 			began := time.Now()
-			m.conns[p.conn] = &conn{Conn: p.conn, quic: true, suspicion: suspicion{last: counters{acks: 1}}, read: func() counters {
+			m.conns[p.conn] = &conn{Conn: p.conn, quic: true, last: counters{acks: 1}, read: func() counters {
 				elapsed := min(time.Since(began), c.heardFor).Milliseconds()
 				return counters{sent: 2 * elapsed, packetsReceived: elapsed, acks: 1}
 			}}
@@ -184,7 +184,7 @@ func TestBlockedAttemptsFreeTheirSlots(t *testing.T) {
 func addLoops(m *Monitor, p *pair, count int, rtt time.Duration) {
 	began := time.Now()
 	for range count {
-		c := &conn{Conn: p.conn, quic: true, suspicion: suspicion{last: counters{acks: 1}}, read: func() counters {
+		c := &conn{Conn: p.conn, quic: true, last: counters{acks: 1}, read: func() counters {
 			elapsed := time.Since(began).Milliseconds()
 			return counters{sent: 2 * elapsed, packetsReceived: elapsed, acks: 1, rtt: rtt}
 		}}

@@ -33,7 +33,7 @@ func Parse(text string) (k Kinds, err error) {
 	if text == "all" {
 		return All, nil
 	}
-	for _, name := range strings.Split(text, ",") {
+	for name := range strings.SplitSeq(text, ",") {
 		i := slices.Index(names, name)
 		if i < 0 {
 			return 0, fmt.Errorf("%q is no kind of attack: want all, or some of %s", name, strings.Join(names, ", "))

@@ -10,7 +10,6 @@ import (
 
 	"gonum.org/v1/plot"
 	"gonum.org/v1/plot/plotter"
-	"gonum.org/v1/plot/vg/draw"
 
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 )
@@ -282,8 +281,8 @@ func pieces(xys plotter.XYs) []plotter.XYs {
 // ideal draws a line at stretch 1, the least possible.
 func ideal(p *plot.Plot, to float64) {
 	p.Add(&plotter.Line{
-		XYs:       plotter.XYs{{X: -0.4, Y: 1}, {X: to, Y: 1}},
-		LineStyle: draw.LineStyle{Color: ink, Width: 0.75},
+		XYs:   plotter.XYs{{X: -0.4, Y: 1}, {X: to, Y: 1}},
+		Color: ink, Width: 0.75,
 	})
 	p.X.Min, p.X.Max = -0.4, to
 }

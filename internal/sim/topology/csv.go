@@ -162,8 +162,7 @@ func (t *Table) records() iter.Seq2[Row, error] {
 			if errors.Is(err, io.EOF) {
 				return
 			}
-			var parseErr *csv.ParseError
-			if errors.As(err, &parseErr) {
+			if parseErr, ok := errors.AsType[*csv.ParseError](err); ok {
 				yield(Row{}, t.errorAt(skipped+parseErr.Line, "%v", parseErr.Err))
 				return
 			}

@@ -9,7 +9,7 @@ func at(seconds int) time.Time { return time.Unix(int64(seconds), 0) }
 
 // listCall returns a call that has appended word, or has read if word is empty.
 func listCall(from, to int, word, result string, class errorClass) call {
-	c := call{request: request{Op: "read", Arg: word}, span: span{at(from), at(to)}, result: response{Value: result, Class: class}}
+	c := call{Op: "read", Arg: word, span: span{at(from), at(to)}, result: response{Value: result, Class: class}}
 	if word != "" {
 		c.Op = "append"
 	}
@@ -39,7 +39,7 @@ func TestCheckListFindsViolations(t *testing.T) {
 
 func TestCheckLeadersFindsViolations(t *testing.T) {
 	led := func(node int, fence int64, from, to int) event {
-		return event{node: node, response: response{Number: fence, From: at(from), To: at(to)}}
+		return event{node: node, Number: fence, From: at(from), To: at(to)}
 	}
 	for name, test := range map[string]struct {
 		events []event

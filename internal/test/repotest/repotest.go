@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
-	"github.com/opencontainers/image-spec/specs-go"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
@@ -77,14 +76,14 @@ func (s *Server) Layer(repo string, data []byte) ocispec.Descriptor {
 func (s *Server) Image(repo, tag string, layers ...ocispec.Descriptor) ocispec.Descriptor {
 	config := s.add(repo, "blobs", ocispec.MediaTypeImageConfig, encode(map[string]string{"author": repo + ":" + tag}))
 	return s.add(repo, "manifests", ocispec.MediaTypeImageManifest, encode(ocispec.Manifest{
-		Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: ocispec.MediaTypeImageManifest, Config: config, Layers: layers,
+		SchemaVersion: 2, MediaType: ocispec.MediaTypeImageManifest, Config: config, Layers: layers,
 	}), tag)
 }
 
 // Index adds an index of the given manifests.
 func (s *Server) Index(repo, tag string, manifests ...ocispec.Descriptor) ocispec.Descriptor {
 	return s.add(repo, "manifests", ocispec.MediaTypeImageIndex, encode(ocispec.Index{
-		Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: ocispec.MediaTypeImageIndex, Manifests: manifests,
+		SchemaVersion: 2, MediaType: ocispec.MediaTypeImageIndex, Manifests: manifests,
 	}), tag)
 }
 

@@ -5,6 +5,7 @@ import (
 	"compress/gzip"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
@@ -18,9 +19,7 @@ func newTestWriter(f *format, header http.Header) (*indexWriter, *httptest.Respo
 	got := httptest.NewRecorder()
 	w := newIndexWriter(got, httptest.NewRequest("GET", "/", nil), f, links{base: &url.URL{Scheme: "https", Host: "a.example"}})
 	w.Header().Set("Content-Type", "text/html; json")
-	for name, values := range header {
-		w.Header()[name] = values
-	}
+	maps.Copy(w.Header(), header)
 	return w, got
 }
 

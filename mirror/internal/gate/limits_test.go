@@ -42,7 +42,7 @@ func TestBacklogOfClassificationsIsBounded(t *testing.T) {
 		}
 		var all []<-chan struct{}
 		for range c.want + 1 {
-			all = append(all, g.startClassification(classification{Access: Access{Secret: "s"}, credential: origin.Password("a", "b"), size: c.size, repeat: repeat}))
+			all = append(all, g.startClassification(classification{Secret: "s", credential: origin.Password("a", "b"), size: c.size, repeat: repeat}))
 		}
 		close(release)
 		for _, done := range all {
@@ -84,7 +84,7 @@ func TestCanceledRequestDoesNotWaitForHashing(t *testing.T) {
 	if err := g.identify(ctx, known); err != nil {
 		t.Errorf("a known password: %v", err)
 	}
-	if _, err := g.Resolve(ctx, Query{Access: Access{Client: origin.Password("a", "new")}}); !errors.Is(err, context.Canceled) {
+	if _, err := g.Resolve(ctx, Query{Client: origin.Password("a", "new")}); !errors.Is(err, context.Canceled) {
 		t.Errorf("a new password: %v, want %v", err, context.Canceled)
 	}
 }

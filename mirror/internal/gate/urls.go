@@ -85,7 +85,7 @@ func (g urlGate) NoteUse(ctx context.Context, name responses.Name) {
 }
 
 func (g urlGate) NoteStale(host, url string, from time.Time) {
-	g.reportStale(Query{Access: Access{Host: host}, Key: responses.Key{URL: url}}, Result{Response: responses.Response{Time: from}}, cache.ErrUnavailable)
+	g.reportStale(Query{Host: host, Key: responses.Key{URL: url}}, Result{Time: from}, cache.ErrUnavailable)
 }
 
 // sharedURLs lists the records to announce at the start.

@@ -47,7 +47,7 @@ func TestRecordsOfOlderReleasesDoNotLeak(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		u := &request{cache: &Cache{Config: Config{Records: store}}}
+		u := &request{cache: &Cache{Records: store}}
 		u.Target = &url.URL{Scheme: "https", Host: "vendor.example", Path: "/f"}
 		e, ok := decode(record(c.record))
 		if c.version != "" {

@@ -36,7 +36,7 @@ func churnDefaults() sim.Config {
 }
 
 func newChurn(ui *termui.UI) *cobra.Command {
-	s := &churnOptions{simulation: simulation{cfg: churnDefaults(), compared: true}}
+	s := &churnOptions{cfg: churnDefaults(), compared: true}
 	cmd := &cobra.Command{
 		Use:   "churn",
 		Short: "Compare protocols at several churn rates",

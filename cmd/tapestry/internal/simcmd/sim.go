@@ -210,7 +210,7 @@ func (s *simulation) finalize(f *pflag.FlagSet) error {
 				refused = append(refused, "--"+flag.Name)
 			}
 		case !nonScenarioFlags[flag.Name] && flag.Value.String() != "":
-			for _, v := range strings.Split(flag.Value.String(), ",") {
+			for v := range strings.SplitSeq(flag.Value.String(), ",") {
 				words = append(words, "--"+flag.Name+"="+v)
 			}
 		}
