@@ -17,9 +17,9 @@ package aggregate
 
 import (
 	"encoding/json"
-	"errors"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"fmt"
-	"regexp"
 )
 
 // Mergeable is implemented by results that can be combined across nodes. Merge must be commutative
@@ -63,21 +63,14 @@ func (Merger[T]) Weight(value []byte) int {
 }
 
 // Answer encodes a value as a Handler's response. It returns an error if JSON cannot represent the
-// value, for example an infinite number or a string with invalid UTF-8.
+// value, for example an infinite number or a string with invalid UTF-8, which needs base64.
 func Answer[T Mergeable[T]](value T) ([]byte, error) {
-	b, err := json.Marshal(value)
-	if err == nil && escapedReplacement.Match(b) {
-		err = errors.New("string is not valid UTF-8: encode it, for example in base64")
-	}
+	b, err := jsonv2.Marshal(value, json.DefaultOptionsV1(), jsontext.AllowInvalidUTF8(false))
 	if err != nil {
 		return nil, fmt.Errorf("aggregate: %w", err)
 	}
 	return b, nil
 }
-
-// escapedReplacement matches the \ufffd escape that json.Marshal substitutes for invalid UTF-8. It
-// skips pairs of backslashes, which encode a literal backslash.
-var escapedReplacement = regexp.MustCompile(`(?:^|[^\\])(?:\\\\)*\\ufffd`)
 
 // Read decodes a single or merged response. An empty response, which results if no node responded,
 // decodes to the zero T.
