@@ -159,8 +159,6 @@ exclude github.com/libp2p/go-libp2p-kbucket v0.3.1
 // measured as it is released, and is not compiled a second time. .ci/checks/recompiled checks the list.
 replace (
 	github.com/golang/snappy v0.0.5-0.20231225225746-43d5d4cd4e0e => github.com/golang/snappy v0.0.4
-	go.opentelemetry.io/auto/sdk v1.2.2 => go.opentelemetry.io/auto/sdk v1.2.1
 	golang.org/x/exp v0.0.0-20261120182113-8801fbdfac81 => golang.org/x/exp v0.0.0-20261113113407-e3970619a1a4
-	golang.org/x/net v0.63.0 => golang.org/x/net v0.62.0
 	lukechampine.com/blake3 v1.5.1 => lukechampine.com/blake3 v1.4.1
 )
