@@ -115,7 +115,7 @@ func (c *Client) Status(ctx context.Context, q StatusRequest) (StatusReply, erro
 	reply, err := call[StatusReply](ctx, c, "status", q)
 	// A daemon refuses a selection that is too large, or unknown to it, and may hang up before it has
 	// read that.
-	if err != nil && q.Only != nil && (CodeOf(err) == BadRequest || CodeOf(err) == NoDaemon) {
+	if err != nil && q.Only != nil && (errors.Is(err, ErrOldDaemon) || CodeOf(err) == BadRequest || CodeOf(err) == NoDaemon) {
 		q.Only = nil
 		return c.Status(ctx, q)
 	}
@@ -243,5 +243,5 @@ func (c *Client) send(r *http.Request) (*http.Response, error) {
 	} else if err != nil {
 		return nil, c.translateDisconnect(fmt.Errorf("daemon response %s: %w", response.Status, err))
 	}
-	return nil, &failure.Error
+	return nil, explainUnknownOption(&failure.Error)
 }

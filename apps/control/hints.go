@@ -33,6 +33,5 @@ func (c *Client) Hints(ctx context.Context, q HintsRequest) (Hints, error) {
 	defer stop()
 	patient := *c
 	patient.timeout = 0
-	h, err := call[Hints](ctx, &patient, "hints", q)
-	return h, explainUnknownOption(err)
+	return call[Hints](ctx, &patient, "hints", q)
 }

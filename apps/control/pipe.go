@@ -73,7 +73,7 @@ func (c *Client) OpenPipe(ctx context.Context, q tunnel.ConnectSpec) (*Pipe, err
 	r.Header.Set("Upgrade", pipeProtocol)
 	response, err := c.send(r)
 	if err != nil {
-		return nil, explainUnknownOption(err)
+		return nil, err
 	}
 	p.chunks = httputil.NewChunkedReader(response.Body)
 	return &p, nil

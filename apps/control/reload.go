@@ -27,6 +27,5 @@ type ReloadReply struct {
 // Reload makes the daemon reload its configuration. If the new one is invalid, the daemon returns
 // an error and keeps the old one, except that revocations take effect.
 func (c *Client) Reload(ctx context.Context, q ReloadRequest) (ReloadReply, error) {
-	reply, err := call[ReloadReply](ctx, c, "reload", q)
-	return reply, explainUnknownOption(err)
+	return call[ReloadReply](ctx, c, "reload", q)
 }

@@ -69,6 +69,5 @@ func (c *Client) Cancel(ctx context.Context, q CancelRequest) (struct{}, error) 
 
 // Remove implements RosterAPI.
 func (c *Client) Remove(ctx context.Context, q RemoveRequest) (tapestry.Roster, error) {
-	r, err := call[tapestry.Roster](ctx, c, "remove", q)
-	return r, explainUnknownOption(err)
+	return call[tapestry.Roster](ctx, c, "remove", q)
 }

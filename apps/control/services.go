@@ -94,7 +94,7 @@ func serveServices(mux *http.ServeMux, api ServiceAPI) {
 
 // Expose implements ServiceAPI.
 func (c *Client) Expose(ctx context.Context, q tunnel.ExposeSpec, emit func(tunnel.Event)) error {
-	return explainUnknownOption(stream(ctx, c, "expose", q, emit))
+	return stream(ctx, c, "expose", q, emit)
 }
 
 // Unexpose implements ServiceAPI.
@@ -104,7 +104,7 @@ func (c *Client) Unexpose(ctx context.Context, q UnexposeRequest) (struct{}, err
 
 // Connect implements ServiceAPI.
 func (c *Client) Connect(ctx context.Context, q tunnel.ConnectSpec, emit func(tunnel.Event)) error {
-	return explainUnknownOption(stream(ctx, c, "connect", q, emit))
+	return stream(ctx, c, "connect", q, emit)
 }
 
 // Services implements ServiceAPI.

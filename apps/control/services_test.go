@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/apps/tunnel"
 )
@@ -28,7 +29,15 @@ func clientOfHandler(t *testing.T, h http.Handler) *Client {
 func TestOlderDaemonRefusesNewOptions(t *testing.T) {
 	mux := http.NewServeMux()
 	mux.Handle("/v1/expose", streamVerb(func(context.Context, struct{ Name, Backend string }, func(tunnel.Event)) error { return nil }))
+	type olderLocate struct {
+		GUID, App, First, All, Fresh, Limit, Zone any
+		LocalOnly                                 bool `json:"local_only"`
+	}
+	mux.Handle("/v1/locate", streamVerb(func(context.Context, olderLocate, func(tunnel.Event)) error { return nil }))
 	c := clientOfHandler(t, mux)
+	if _, err := c.Locate(t.Context(), LocateRequest{Within: time.Second}); !errors.Is(err, ErrOldDaemon) || !strings.Contains(err.Error(), "--within") {
+		t.Errorf("with a bound: %v", err)
+	}
 	if err := c.Expose(t.Context(), tunnel.ExposeSpec{Allow: "x"}, nil); !errors.Is(err, ErrOldDaemon) || !strings.Contains(err.Error(), "--allow") {
 		t.Errorf("with a new option: %v", err)
 	}
