@@ -87,8 +87,12 @@ func TestHelpFitsTerminal(t *testing.T) {
 	check = func(cmd *cobra.Command) {
 		var help strings.Builder
 		cmd.SetOut(&help)
+		cmd.InitDefaultHelpFlag()
 		if err := cmd.Help(); err != nil {
 			t.Fatal(err)
+		}
+		if strings.Contains(help.String(), "[=true|false]") {
+			t.Errorf("%s: the values of a boolean widen the column of flags", cmd.CommandPath())
 		}
 		for line := range strings.Lines(help.String()) {
 			if n := utf8.RuneCountInString(strings.TrimSuffix(line, "\n")); n > termui.HelpWidth {

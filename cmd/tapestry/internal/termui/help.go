@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 )
 
 // HelpWidth is the width of help texts, in columns.
@@ -17,6 +19,7 @@ func WrapHelp(root *cobra.Command) {
 	wrapLong(root)
 	plain := root.UsageFunc()
 	root.SetUsageFunc(func(cmd *cobra.Command) error {
+		cmdline.LenientFlags(cmd.Flags()) // pflag would list the values of --help, which cobra has just added.
 		out, text := cmd.OutOrStderr(), new(bytes.Buffer)
 		cmd.SetOut(text)
 		defer cmd.SetOut(out)
