@@ -1,6 +1,6 @@
 module github.com/tapestry-dolr/tapestry/bench
 
-go 1.27.0
+go 1.27.2
 
 require (
 	github.com/ipfs/boxo v0.43.0

@@ -8,7 +8,7 @@ import (
 
 const (
 	maxURL    = 8 << 10 // bytes of path and query, which become keys of caches
-	maxRanges = 1024    // in one request; partial pulls of layers request many
+	maxRanges = 1024    // in one request, as partial pulls need; go.mod raises the limit of net/http
 )
 
 // checkLimits returns an error and its status if r is larger than any client needs.
