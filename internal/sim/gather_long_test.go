@@ -21,7 +21,7 @@ func TestGatherSampleIsUniformAfterChurn(t *testing.T) {
 	c := small(1000)
 	c.Objects, c.LookupEvery, c.LocateEvery, c.PublishEvery, c.Fast = 0, 0, 0, 0, true
 	r := started(t, c)
-	r.kill(0.5)
+	r.onShare(0.5, r.crash)
 	for range c.Nodes / 2 {
 		r.newcomer()
 		r.world.Run(20 * time.Millisecond)
