@@ -163,10 +163,18 @@ func (t *Table) IsStale(id idspace.ID, now mono.Time) bool {
 }
 
 // Watched returns the links that have lately become slower, the least recently sampled first. Only
-// further samples can tell whether that lasts, and when it ends.
+// further samples can tell whether that lasts, and when it ends. If most links are in the site, it
+// includes the new ones that seem not to be, because their samples may have met a busy join.
 func (t *Table) Watched(now mono.Time) (watched []*Link) {
+	inSite := 0
 	for _, l := range t.all {
-		if l.distance.isWatched(now) && now.Sub(l.distance.sampled) >= minRefresh {
+		if l.InSite() {
+			inSite++
+		}
+	}
+	for _, l := range t.all {
+		isDoubtful := 2*inSite > len(t.all) && l.lowest > SiteRTT && l.distance.slots[distanceSlots-1].least == 0
+		if (isDoubtful || l.distance.isWatched(now)) && now.Sub(l.distance.sampled) >= minRefresh {
 			watched = append(watched, l)
 		}
 	}

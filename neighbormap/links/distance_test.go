@@ -161,3 +161,33 @@ func TestSlowerLinkIsWatched(t *testing.T) {
 		}
 	}
 }
+
+// A link that seems to leave the site gets two more samples, but only where that is unusual.
+func TestNewLinkOutsideSiteIsWatched(t *testing.T) {
+	const near, far = links.SiteRTT, links.SiteRTT + time.Microsecond
+	for _, c := range []struct {
+		inSite  byte
+		samples []time.Duration
+		watched bool
+	}{
+		{2, nil, false},
+		{2, []time.Duration{near}, false},
+		{2, []time.Duration{far}, true},
+		{1, []time.Duration{far}, false},
+		{2, []time.Duration{far, near}, false},
+		{2, []time.Duration{far, far}, true},
+		{2, []time.Duration{far, far, far}, false},
+	} {
+		s := newSampler(true)
+		for i := range c.inSite {
+			s.Open(id(2 + i)).Mine = wire.Use_USE_LEAF
+			s.Sample(id(2+i), near)
+		}
+		for _, rtt := range c.samples {
+			s.add(1, 5*time.Second, rtt)
+		}
+		if watched := len(s.Watched(s.now.Add(time.Second))) > 0; watched != c.watched {
+			t.Errorf("beside %d links in the site, after %v: watched is %v", c.inSite, c.samples, watched)
+		}
+	}
+}
