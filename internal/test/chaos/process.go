@@ -111,7 +111,7 @@ func (p *process) call(q request, h *history) call {
 	}
 	waiter := make(chan response, 1)
 	p.waiting.Store(q.Seq, waiter)
-	c := call{node: p.node, request: q, from: time.Now()}
+	c := call{node: p.node, request: q, span: span{from: time.Now()}}
 	p.requests <- q
 	select {
 	case c.result = <-waiter:
