@@ -53,19 +53,22 @@ const overlap = (a: Box, b: Box) => a.x < b.x + b.width && b.x < a.x + a.width &
 // Space hands out boxes for labels that cover nothing. It covers avoided boxes, and then minor ones,
 // only if it must.
 export class Space {
+  private labels: Box[] = [];
+
   constructor(private width: number, private height: number, private taken: Box[], private minor: Box[], private avoided: Box[]) {}
 
   // take reserves the first candidate that is free. If none is, a required label gets the one that
-  // covers the least.
+  // covers the least, and above all no other label.
   take(candidates: Box[], required: boolean): Box | undefined {
     const inside = candidates.filter((b) => b.y >= 0 && b.y + b.height <= this.height)
       .map((b) => ({ ...b, x: Math.max(0, Math.min(b.x, this.width - b.width)) }));
     const covered = (b: Box, boxes: Box[]) => boxes.filter((other) => overlap(b, other)).length;
     const free = inside.filter((b) => !covered(b, this.taken) && !covered(b, this.minor));
-    const byCover = (a: Box, b: Box) => covered(a, this.taken) - covered(b, this.taken) || covered(a, this.minor) - covered(b, this.minor);
+    const byCover = (a: Box, b: Box) => [this.labels, this.taken, this.minor].map((boxes) => covered(a, boxes) - covered(b, boxes)).find((d) => d !== 0) ?? 0;
     const box = free.find((b) => !covered(b, this.avoided)) ?? free[0] ?? (required ? inside.sort(byCover)[0] : undefined);
     if (box) {
       this.taken.push(box);
+      this.labels.push(box);
     }
     return box;
   }
