@@ -108,8 +108,8 @@ func (v visit) checkScreen() {
 		["#find", "#result", "#canvas"].every(s => one(s).getBoundingClientRect().bottom + scrollY <= innerHeight)`)
 	v.check("the servers and the root have labels", `all(".node.server title").every(name => all("#labels text").some(l => l.textContent.includes(name.textContent))) &&
 		all("#labels text").filter(l => l.textContent.endsWith("(root)")).length == 1`)
-	v.check("those labels do not cover each other", `all("#labels .strong").map(l => l.getBoundingClientRect()).every((a, i, boxes) =>
-		boxes.slice(0, i).every(b => Math.min(a.right - b.left, b.right - a.left, a.bottom - b.top, b.bottom - a.top) < 3))`)
+	v.check("those labels do not cover each other", `all("#labels .strong").map(l => l.getBBox()).every((a, i, boxes) =>
+		boxes.slice(0, i).every(b => Math.min(a.x + a.width - b.x, b.x + b.width - a.x, a.y + a.height - b.y, b.y + b.height - a.y) < 3))`)
 }
 
 func (v visit) arrive() {

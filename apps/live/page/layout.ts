@@ -58,14 +58,16 @@ export class Space {
   constructor(private width: number, private height: number, private taken: Box[], private minor: Box[], private avoided: Box[]) {}
 
   // take reserves the first candidate that is free. If none is, a required label gets the one that
-  // covers the least, and above all no other label.
+  // covers the least. It moves by up to two lines rather than cover another label.
   take(candidates: Box[], required: boolean): Box | undefined {
-    const inside = candidates.filter((b) => b.y >= 0 && b.y + b.height <= this.height)
-      .map((b) => ({ ...b, x: Math.max(0, Math.min(b.x, this.width - b.width)) }));
+    const movedBy = (lines: number) => candidates
+      .map((b) => ({ ...b, x: Math.max(0, Math.min(b.x, this.width - b.width)), y: b.y + lines * b.height }))
+      .filter((b) => b.y >= 0 && b.y + b.height <= this.height);
     const covered = (b: Box, boxes: Box[]) => boxes.filter((other) => overlap(b, other)).length;
-    const free = inside.filter((b) => !covered(b, this.taken) && !covered(b, this.minor));
-    const byCover = (a: Box, b: Box) => [this.labels, this.taken, this.minor].map((boxes) => covered(a, boxes) - covered(b, boxes)).find((d) => d !== 0) ?? 0;
-    const box = free.find((b) => !covered(b, this.avoided)) ?? free[0] ?? (required ? inside.sort(byCover)[0] : undefined);
+    const free = movedBy(0).filter((b) => !covered(b, this.taken) && !covered(b, this.minor));
+    const legible = () => [0, -1, 1, -2, 2].map((lines) => movedBy(lines).filter((b) => !covered(b, this.labels))).find((boxes) => boxes.length > 0);
+    const byCover = (a: Box, b: Box) => covered(a, this.taken) - covered(b, this.taken) || covered(a, this.minor) - covered(b, this.minor);
+    const box = free.find((b) => !covered(b, this.avoided)) ?? free[0] ?? (required ? (legible() ?? movedBy(0)).sort(byCover)[0] : undefined);
     if (box) {
       this.taken.push(box);
       this.labels.push(box);
