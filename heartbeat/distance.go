@@ -32,7 +32,7 @@ func (m *Monitor) OnRanked(e env.Env, r *env.Ranked) {
 	w.inUseUntil = e.Now().Add(useInterval)
 }
 
-// sampleWatched samples some of the links that have become slower. In a congested network it
+// sampleWatched samples some of the links whose distances are in doubt. In a congested network it
 // samples only one, because a late response leads to retries, which lengthen the queues.
 func (m *Monitor) sampleWatched(e env.Env) {
 	budget := maxWatchBeacons

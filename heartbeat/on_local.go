@@ -204,7 +204,7 @@ func (m *Monitor) scheduleSweep(e env.Env) {
 }
 
 // sweep runs periodically. It adapts the beacon period to the failure rate, drops expired
-// backpointers, and samples the links that have become slower.
+// backpointers, and samples the links whose distances are in doubt.
 func (m *Monitor) sweep(e env.Env) {
 	m.scheduleSweep(e)
 	m.retune(e)

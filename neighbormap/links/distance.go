@@ -164,7 +164,7 @@ func (t *Table) IsStale(id idspace.ID, now mono.Time) bool {
 
 // Watched returns the links that have lately become slower, the least recently sampled first. Only
 // further samples can tell whether that lasts, and when it ends. If most links are in the site, it
-// includes the new ones that seem not to be, because their samples may have met a busy join.
+// appends the new ones that seem not to be, because their samples may have met a busy join.
 func (t *Table) Watched(now mono.Time) (watched []*Link) {
 	inSite := 0
 	for _, l := range t.all {
@@ -172,12 +172,16 @@ func (t *Table) Watched(now mono.Time) (watched []*Link) {
 			inSite++
 		}
 	}
+	var doubtful []*Link
 	for _, l := range t.all {
-		isDoubtful := 2*inSite > len(t.all) && l.lowest > SiteRTT && l.distance.slots[distanceSlots-1].least == 0
-		if (isDoubtful || l.distance.isWatched(now)) && now.Sub(l.distance.sampled) >= minRefresh {
+		switch d := &l.distance; {
+		case now.Sub(d.sampled) < minRefresh:
+		case d.isWatched(now):
 			watched = append(watched, l)
+		case 2*inSite > len(t.all) && l.lowest > SiteRTT && d.slots[distanceSlots-1].least == 0:
+			doubtful = append(doubtful, l)
 		}
 	}
 	slices.SortStableFunc(watched, func(a, b *Link) int { return cmp.Compare(a.distance.sampled, b.distance.sampled) })
-	return watched
+	return append(watched, doubtful...)
 }
