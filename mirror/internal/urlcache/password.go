@@ -203,7 +203,10 @@ func (u *request) neededPassword(status int) bool {
 	if u.Method != http.MethodGet && u.Method != http.MethodHead {
 		return false
 	}
-	without := u.probe(u.Method, u.Target, anonymous)
+	firstByte := anonymous.Clone() // net/http reads a small body even if it is closed.
+	firstByte.Set("Range", "bytes=0-0")
+	firstByte.Del("If-Range")
+	without := u.probe(u.Method, u.Target, firstByte)
 	return without.refuses() || (without.location != "" && without == u.askRoot(anonymous)) // a sign-in page
 }
 
