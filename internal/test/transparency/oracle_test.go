@@ -131,7 +131,7 @@ func (h *history) check(q request, began time.Time, got, want result) bool {
 	}
 	switch {
 	case failed && mayFail:
-	case failed, !h.wasServed(q, got, oldest) && !h.isPublicCopy(q, got, down):
+	case failed, !h.wasServed(q, got, oldest) && !h.isPublicCopy(q, got, down) && !(down && h.followedOldRedirect(q, got)):
 		h.violate(1, "%v: %v, but directly %v", q, got, want)
 	case got.cookie != "" && !slices.Contains([]string{"of-" + q.account, "of-"}, strings.TrimPrefix(got.cookie, "session=")):
 		h.violate(1, "%v: cookie %s", q, got.cookie)
@@ -151,6 +151,17 @@ func (h *history) seemsDown(q request) bool {
 	}
 	timeout := min(timeouts[q.header.Get("User-Agent")]-5*time.Second, 25*time.Second)
 	return q.file.FirstByte+maxDelay >= timeout
+}
+
+// followedOldRedirect reports whether a client has got the current file from the target of a redirect
+// that the origin has once given to its account. That target checks no account.
+func (h *history) followedOldRedirect(q request, got result) bool {
+	states, _ := h.origins.snapshot()
+	wasRedirected := func(s state) bool { return h.replay(q, s).status < http.StatusBadRequest }
+	current := states[len(states)-1]
+	current.revoked = ""
+	isFollowedByClient := q.file.Index && q.file.Redirect != ""
+	return isFollowedByClient && slices.ContainsFunc(states, wasRedirected) && got.equals(h.replay(q, current))
 }
 
 // isPublicCopy reports whether a client with an account has got, in an outage, what an origin has
