@@ -153,8 +153,8 @@ func (h *history) seemsDown(q request) bool {
 	return q.file.FirstByte+maxDelay >= timeout
 }
 
-// followedOldRedirect reports whether a client has got the current file from the target of a redirect
-// that the origin has once given to its account. That target checks no account.
+// followedOldRedirect reports whether a client has got the current file from the target of a
+// redirect that the origin has once given to its account. That target checks no account.
 func (h *history) followedOldRedirect(q request, got result) bool {
 	states, _ := h.origins.snapshot()
 	wasRedirected := func(s state) bool { return h.replay(q, s).status < http.StatusBadRequest }
