@@ -19,9 +19,9 @@ var (
 
 // citations checks that cited documents and sections exist, that relative links in documents point
 // to existing files, and that functions listed in a table beside such a link exist in that file.
-func citations(t *Tree) (found []Finding) {
+func citations(p *pass) {
 	sections := map[string]map[string]bool{}
-	for _, text := range t.Texts {
+	for _, text := range p.Texts {
 		sections[text.Path] = map[string]bool{}
 		for _, line := range text.Lines {
 			if m := heading.FindStringSubmatch(line); m != nil {
@@ -29,21 +29,18 @@ func citations(t *Tree) (found []Finding) {
 			}
 		}
 	}
-	for _, d := range t.Folders {
-		for _, f := range d.Files {
-			for _, group := range f.Comments {
-				for _, c := range group.List {
-					for _, bad := range badCitations(sections, c.Text) {
-						found = append(found, t.find(f, c, "%s", bad))
-					}
+	for _, f := range p.files {
+		for _, group := range f.Comments {
+			for _, c := range group.List {
+				for _, bad := range badCitations(sections, c.Text) {
+					p.report(f, c, "%s", bad)
 				}
 			}
 		}
 	}
-	for _, text := range t.Texts {
-		found = append(found, t.textCitations(sections, text)...)
+	for _, text := range p.Texts {
+		p.textCitations(sections, text)
 	}
-	return found
 }
 
 func badCitations(sections map[string]map[string]bool, comment string) (bad []string) {
@@ -56,14 +53,14 @@ func badCitations(sections map[string]map[string]bool, comment string) (bad []st
 	return slices.Compact(bad)
 }
 
-func (t *Tree) textCitations(sections map[string]map[string]bool, text *Text) (found []Finding) {
+func (p *pass) textCitations(sections map[string]map[string]bool, text *Text) {
 	code := false
 	for i, line := range text.Lines {
 		if strings.HasPrefix(line, "```") {
 			code = !code
 		}
 		for _, bad := range badCitations(sections, line) {
-			found = append(found, Finding{Path: text.Path, Line: i + 1, Text: bad})
+			p.reportLine(text.Path, i+1, bad)
 		}
 		if code || path.Ext(text.Path) != ".md" {
 			continue
@@ -73,29 +70,26 @@ func (t *Tree) textCitations(sections map[string]map[string]bool, text *Text) (f
 			if strings.Contains(m[1], ":") {
 				continue
 			}
-			if _, err := os.Stat(filepath.Join(t.Dir, filepath.FromSlash(to))); err != nil {
-				found = append(found, Finding{Path: text.Path, Line: i + 1, Text: "links to " + m[1] + ", which does not exist"})
+			if _, err := os.Stat(filepath.Join(p.Dir, filepath.FromSlash(to))); err != nil {
+				p.reportLine(text.Path, i+1, "links to "+m[1]+", which does not exist")
 			}
 		}
 		if m := codeRow.FindStringSubmatch(line); m != nil {
-			for _, name := range t.missingFunctions(path.Join(path.Dir(text.Path), m[1]), m[2]) {
-				found = append(found, Finding{Path: text.Path, Line: i + 1, Text: m[1] + " has no function " + name})
+			for _, name := range p.missingFunctions(path.Join(path.Dir(text.Path), m[1]), m[2]) {
+				p.reportLine(text.Path, i+1, m[1]+" has no function "+name)
 			}
 		}
 	}
-	return found
 }
 
 // missingFunctions returns the functions in the comma-separated list names that file does not
 // declare.
 func (t *Tree) missingFunctions(file, names string) (missing []string) {
 	has := map[string]bool{}
-	for _, d := range t.Folders {
-		for _, f := range d.Files {
-			if f.Path == file {
-				for _, fn := range functions(f) {
-					has["`"+fn.Name.Name+"`"] = true
-				}
+	for _, f := range t.files {
+		if f.Path == file {
+			for _, fn := range functions(f) {
+				has["`"+fn.Name.Name+"`"] = true
 			}
 		}
 	}

@@ -7,8 +7,8 @@ import (
 )
 
 // packageDocs checks that each package has exactly one package comment.
-func packageDocs(t *Tree) (found []Finding) {
-	for _, d := range t.Folders {
+func packageDocs(p *pass) {
+	for _, d := range p.Folders {
 		var documented []*File
 		var first *File
 		for _, f := range d.Files {
@@ -25,31 +25,29 @@ func packageDocs(t *Tree) (found []Finding) {
 		switch {
 		case first == nil:
 		case len(documented) == 0:
-			found = append(found, t.find(first, first.Name, "directory %s has no package doc", d.Path))
+			p.report(first, first.Name, "directory %s has no package doc", d.Path)
 		case len(documented) > 1:
-			found = append(found, t.find(documented[1], documented[1].Doc, "directory %s has a second package doc", d.Path))
+			p.report(documented[1], documented[1].Doc, "directory %s has a second package doc", d.Path)
 		default:
-			found = append(found, t.packageDoc(documented[0])...)
+			p.packageDoc(documented[0])
 		}
 	}
-	return found
 }
 
-func (t *Tree) packageDoc(f *File) (found []Finding) {
+func (p *pass) packageDoc(f *File) {
 	begin, text := "Package "+f.Name.Name+" ", f.Doc.Text()
 	if f.Name.Name == "main" {
 		begin = "Command "
 	}
 	if !strings.HasPrefix(text, begin) {
-		found = append(found, t.find(f, f.Doc, "package doc does not begin with %q", begin))
+		p.report(f, f.Doc, "package doc does not begin with %q", begin)
 	}
-	return found
 }
 
 // exportedDocs checks that every exported name in layers 0 to 8, or its declaration group, has a
 // comment. Methods that implement an interface are exempt, because the interface documents them.
-func exportedDocs(t *Tree) (found []Finding) {
-	for _, d := range t.Folders {
+func exportedDocs(p *pass) {
+	for _, d := range p.Folders {
 		if d.Package.Kind != Layered || d.Package.Layer > 8 {
 			continue
 		}
@@ -59,11 +57,10 @@ func exportedDocs(t *Tree) (found []Finding) {
 				continue
 			}
 			for _, decl := range f.Decls {
-				found = append(found, t.undocumented(f, decl, inInterface)...)
+				p.undocumented(f, decl, inInterface)
 			}
 		}
 	}
-	return found
 }
 
 // interfaceMethods returns the names of the methods that the package's interfaces declare, and of
@@ -71,41 +68,37 @@ func exportedDocs(t *Tree) (found []Finding) {
 func interfaceMethods(d *Folder) map[string]bool {
 	inInterface := map[string]bool{"Error": true, "Unwrap": true, "Is": true, "Len": true, "Less": true, "Swap": true}
 	for _, f := range d.Files {
-		ast.Inspect(f.File, func(n ast.Node) bool {
-			if i, ok := n.(*ast.InterfaceType); ok {
-				for _, m := range i.Methods.List {
-					for _, name := range m.Names {
-						inInterface[name.Name] = true
-					}
+		for i := range nodes[*ast.InterfaceType](f) {
+			for _, m := range i.Methods.List {
+				for _, name := range m.Names {
+					inInterface[name.Name] = true
 				}
 			}
-			return true
-		})
+		}
 	}
 	return inInterface
 }
 
-func (t *Tree) undocumented(f *File, decl ast.Decl, inInterface map[string]bool) (found []Finding) {
+func (p *pass) undocumented(f *File, decl ast.Decl, inInterface map[string]bool) {
 	switch decl := decl.(type) {
 	case *ast.FuncDecl:
 		method := decl.Recv != nil
 		if method && (inInterface[decl.Name.Name] || !ast.IsExported(receiver(decl))) {
-			return nil
+			return
 		}
 		if decl.Name.IsExported() && decl.Doc == nil {
-			found = append(found, t.find(f, decl, "%s is not documented", decl.Name.Name))
+			p.report(f, decl, "%s is not documented", decl.Name.Name)
 		}
 	case *ast.GenDecl:
 		if decl.Doc != nil && decl.Lparen.IsValid() {
-			return nil
+			return
 		}
 		for _, spec := range decl.Specs {
 			if name := exportedBare(decl, spec); name != "" {
-				found = append(found, t.find(f, spec, "%s is not documented", name))
+				p.report(f, spec, "%s is not documented", name)
 			}
 		}
 	}
-	return found
 }
 
 // exportedBare returns the exported name that spec declares without a comment, or "".

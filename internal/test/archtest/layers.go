@@ -99,7 +99,7 @@ var layers = []Package{
 	{Path: "internal/test/chaos", Kind: Tool},
 }
 
-// beside lists the imports that are allowed within a layer:
+// beside lists, by importer, the imports that are allowed within a layer:
 //   - env defines what a state machine can use, which includes messages, leases and batch headers.
 //   - batch imports wire, because batch headers are messages.
 //   - p2p verifies admission certificates.
@@ -109,48 +109,22 @@ var layers = []Package{
 //   - p2p and the simulator trace their nodes in tests.
 //   - The mirror moves its blobs with transfer.
 //   - The apps use the folder logic, which does not know the control protocol.
-var beside = map[[2]string]bool{
-	{"protocol/keyrange", "protocol/idspace"}: true,
-	{"protocol/env", "protocol/catalog"}:      true,
-	{"protocol/env", "protocol/wire"}:         true,
-	{"protocol/env", "protocol/batch"}:        true,
-	{"protocol/env", "protocol/lease"}:        true,
-	{"protocol/batch", "protocol/wire"}:       true,
-	{"protocol/catalog", "protocol/batch"}:    true,
-	{"internal/p2p", "admission"}:             true,
-	{"internal/p2p", "internal/base"}:         true,
-	{"internal/feature", "internal/base"}:     true,
-	{"internal/overlay", "internal/p2p"}:      true,
-	{"internal/overlay", "internal/base"}:     true,
-	{"internal/feature", "internal/overlay"}:  true,
-	{"internal/state", "internal/base"}:       true,
-	{"internal/state", "internal/p2p"}:        true,
-	{"internal/state", "internal/overlay"}:    true,
-	{"internal/state", "internal/feature"}:    true,
-	{"internal/p2p", "internal/trace"}:        true,
-	{"internal/sim", "internal/trace"}:        true,
-	{"internal/sim", "internal/base"}:         true,
-	{"cmd/tapestry", "apps"}:                  true,
-	{"mirror", "transfer"}:                    true,
-
-	{"internal/p2p", "internal/p2p/rostersync"}:     true,
-	{"internal/feature", "internal/p2p/rostersync"}: true,
-	{"internal/state", "internal/p2p/rostersync"}:   true,
-	{"internal/p2p/rostersync", "internal/base"}:    true,
-	{"internal/p2p/rostersync", "internal/p2p"}:     true,
-
-	{"cmd/tapestry", "apps/files/delta"}:      true,
-	{"apps", "apps/files/delta"}:              true,
-	{"cmd/tapestry", "apps/files/folder"}:     true,
-	{"apps", "apps/files/folder"}:             true,
-	{"cmd/tapestry", "apps/files/space"}:      true,
-	{"apps", "apps/files/space"}:              true,
-	{"apps/files/delta", "apps/files/folder"}: true,
-	{"apps/files/folder", "apps/files/space"}: true,
-
-	{"cmd/tapestry", "apps/files/filestat"}:      true,
-	{"apps", "apps/files/filestat"}:              true,
-	{"apps/files/folder", "apps/files/filestat"}: true,
+var beside = map[string][]string{
+	"protocol/keyrange":       {"protocol/idspace"},
+	"protocol/env":            {"protocol/catalog", "protocol/wire", "protocol/batch", "protocol/lease"},
+	"protocol/batch":          {"protocol/wire"},
+	"protocol/catalog":        {"protocol/batch"},
+	"internal/p2p":            {"admission", "internal/base", "internal/trace", "internal/p2p/rostersync"},
+	"internal/feature":        {"internal/base", "internal/overlay", "internal/p2p/rostersync"},
+	"internal/overlay":        {"internal/p2p", "internal/base"},
+	"internal/state":          {"internal/base", "internal/p2p", "internal/overlay", "internal/feature", "internal/p2p/rostersync"},
+	"internal/sim":            {"internal/trace", "internal/base"},
+	"cmd/tapestry":            {"apps", "apps/files/delta", "apps/files/folder", "apps/files/space", "apps/files/filestat"},
+	"mirror":                  {"transfer"},
+	"internal/p2p/rostersync": {"internal/base", "internal/p2p"},
+	"apps":                    {"apps/files/delta", "apps/files/folder", "apps/files/space", "apps/files/filestat"},
+	"apps/files/delta":        {"apps/files/folder"},
+	"apps/files/folder":       {"apps/files/space", "apps/files/filestat"},
 }
 
 // PackageOf returns the entry with the longest path that matches a directory. A directory whose
@@ -189,9 +163,7 @@ func (r Package) Pure() bool { return r.Kind == Layered && r.Layer <= TopPure }
 // mayImport returns the reason why r must not import to, or "" if the import is allowed.
 func (r Package) mayImport(to Package) string {
 	switch {
-	case r.Kind != Layered:
-		return ""
-	case r.Path == to.Path:
+	case r.Kind != Layered, r.Path == to.Path:
 		return ""
 	case to.Kind == TestOnly && slices.Contains(r.Only, to.Path):
 		return ""
@@ -203,7 +175,7 @@ func (r Package) mayImport(to Package) string {
 		return "is not for " + r.Path + ": it may see " + strings.Join(r.Only, ", ") + " alone"
 	case to.Layer > r.Layer:
 		return "is above"
-	case to.Layer == r.Layer && !beside[[2]string{r.Path, to.Path}]:
+	case to.Layer == r.Layer && !slices.Contains(beside[r.Path], to.Path):
 		return "is beside: strangers to each other"
 	}
 	return ""

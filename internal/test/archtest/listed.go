@@ -55,44 +55,42 @@ func startsHandshake(d *Folder, n ast.Node) bool {
 }
 
 // check reports the calls without a line, and the lines without a call.
-func (l callList) check(t *Tree) []Finding {
-	permitted, found := l.permitted(t)
-	for _, d := range t.Folders {
-		for _, f := range d.Files {
-			if !strings.HasSuffix(f.Path, "_test.go") {
-				found = append(found, l.match(t, d, f, permitted)...)
-			}
+func (l callList) check(p *pass) {
+	permitted := l.permitted(p)
+	for d, f := range p.files {
+		if !strings.HasSuffix(f.Path, "_test.go") {
+			l.match(p, d, f, permitted)
 		}
 	}
 	for caller, lines := range permitted {
 		for _, line := range lines {
-			found = append(found, Finding{Path: l.file, Line: line, Text: caller + " has no such call: delete the line"})
+			p.reportLine(l.file, line, caller+" has no such call: delete the line")
 		}
 	}
-	return found
 }
 
 // permitted returns the line numbers of l.file by caller.
-func (l callList) permitted(t *Tree) (permitted map[string][]int, found []Finding) {
-	text, err := os.ReadFile(filepath.Join(t.Dir, l.file))
+func (l callList) permitted(p *pass) map[string][]int {
+	text, err := os.ReadFile(filepath.Join(p.Dir, l.file))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, []Finding{{Path: l.file, Line: 1, Text: err.Error()}}
+		p.reportLine(l.file, 1, err.Error())
+		return nil
 	}
-	permitted = map[string][]int{}
+	permitted := map[string][]int{}
 	for i, line := range strings.Split(string(text), "\n") {
 		switch caller, reason, _ := strings.Cut(strings.TrimSpace(line), ":"); {
 		case caller == "" || strings.HasPrefix(caller, "#"):
 		case reason == "":
-			found = append(found, Finding{Path: l.file, Line: i + 1, Text: "want DIRECTORY FUNCTION: reason"})
+			p.reportLine(l.file, i+1, "want DIRECTORY FUNCTION: reason")
 		default:
 			permitted[caller] = append(permitted[caller], i+1)
 		}
 	}
-	return permitted, found
+	return permitted
 }
 
 // match takes one line out of permitted for each use in f, and reports those without one.
-func (l callList) match(t *Tree, d *Folder, f *File, permitted map[string][]int) (found []Finding) {
+func (l callList) match(p *pass, d *Folder, f *File, permitted map[string][]int) {
 	for _, decl := range f.Decls {
 		caller := d.Path + " " + callerName(decl)
 		for n := range ast.Preorder(decl) {
@@ -101,11 +99,10 @@ func (l callList) match(t *Tree, d *Folder, f *File, permitted map[string][]int)
 			case len(permitted[caller]) > 0:
 				permitted[caller] = permitted[caller][1:]
 			default:
-				found = append(found, t.find(f, n, "%s, or add %q to %s", l.advice, caller+": reason", l.file))
+				p.report(f, n, "%s, or add %q to %s", l.advice, caller+": reason", l.file)
 			}
 		}
 	}
-	return found
 }
 
 // callerName returns "function", "Type.method" or, outside of functions, "var".

@@ -14,64 +14,62 @@ import (
 // mapOrder checks that the core does not iterate over maps, with range or with the iterators of
 // package maps, because the same seed must produce the same run. Iterators that are passed directly
 // to slices.Sorted or slices.SortedFunc are exempt, as are lines with an "unordered" marker.
-func mapOrder(t *Tree) (found []Finding) {
+func mapOrder(p *pass) {
 	files := map[string]*File{}
 	var patterns []string
-	t.production(func(d *Folder, f *File) {
+	for d, f := range p.production {
 		if !d.Package.Pure() {
-			return
+			continue
 		}
-		name := filepath.Join(t.Dir, filepath.FromSlash(f.Path))
+		name := filepath.Join(p.Dir, filepath.FromSlash(f.Path))
 		files[name] = f
 		patterns = append(patterns, "./"+d.Path)
-	})
+	}
 	if len(patterns) == 0 {
-		return nil
+		return
 	}
 	loaded, err := packages.Load(&packages.Config{
 		Mode: packages.LoadSyntax,
-		Dir:  t.Dir,
+		Dir:  p.Dir,
 		Env:  append(os.Environ(), "GOWORK=off"),
-		Fset: t.fset,
+		Fset: p.fset,
 	}, slices.Compact(patterns)...)
 	if err != nil {
-		return []Finding{{Path: "go.mod", Line: 1, Text: err.Error()}}
+		p.reportLine("go.mod", 1, err.Error())
+		return
 	}
-	for _, p := range loaded {
-		for _, e := range p.Errors {
-			found = append(found, Finding{Path: p.PkgPath, Text: fmt.Sprintf("does not compile: %v", e)})
+	for _, pkg := range loaded {
+		for _, e := range pkg.Errors {
+			p.reportLine(pkg.PkgPath, 0, fmt.Sprintf("does not compile: %v", e))
 		}
-		for _, syntax := range p.Syntax {
-			if f := files[t.fset.Position(syntax.Package).Filename]; f != nil {
-				found = append(found, t.unordered(f, syntax, p.TypesInfo)...)
+		for _, syntax := range pkg.Syntax {
+			if f := files[p.fset.Position(syntax.Package).Filename]; f != nil {
+				p.unordered(f, syntax, pkg.TypesInfo)
 			}
 		}
 	}
-	return found
 }
 
 // unordered reports the unordered map iterations in one type-checked file.
-func (t *Tree) unordered(f *File, syntax *ast.File, info *types.Info) (found []Finding) {
+func (p *pass) unordered(f *File, syntax *ast.File, info *types.Info) {
 	names := f.names()
 	inOrder := map[ast.Node]bool{} // calls whose result is sorted immediately
-	ast.Inspect(syntax, func(n ast.Node) bool {
+	for n := range ast.Preorder(syntax) {
 		switch n := n.(type) {
 		case *ast.RangeStmt:
-			if n.Key != nil && isMap(info.TypeOf(n.X)) && !t.marked(f, n, "unordered") {
-				found = append(found, t.find(f, n, "ranges over a map: sort its keys, or add // unordered: <reason>"))
+			if n.Key != nil && isMap(info.TypeOf(n.X)) && !p.marked(f, n, "unordered") {
+				p.report(f, n, "ranges over a map: sort its keys, or add // unordered: <reason>")
 			}
 		case *ast.CallExpr:
 			imported, name := calledFrom(names, n.Fun)
 			if imported == "slices" && len(n.Args) > 0 && (name == "Sorted" || name == "SortedFunc") {
 				inOrder[n.Args[0]] = true
 			}
-			if imported == "maps" && isIterator(name) && !inOrder[n] && !t.marked(f, n, "unordered") {
-				found = append(found, t.find(f, n, "maps.%s is unordered: sort the result, or add // unordered: <reason>", name))
+			if imported == "maps" && isIterator(name) && !inOrder[n] && !p.marked(f, n, "unordered") {
+				p.report(f, n, "maps.%s is unordered: sort the result, or add // unordered: <reason>", name)
 			}
 		}
-		return true
-	})
-	return found
+	}
 }
 
 func isIterator(name string) bool { return name == "Keys" || name == "Values" || name == "All" }

@@ -10,14 +10,14 @@ var firstWord = regexp.MustCompile(`^\w+`)
 
 // namedComments checks that the doc comment of a function or type starts with its name. This
 // catches comments that were not updated after a rename.
-func namedComments(t *Tree) (found []Finding) {
-	t.production(func(_ *Folder, f *File) {
+func namedComments(p *pass) {
+	for _, f := range p.production {
 		check := func(doc *ast.CommentGroup, name string) {
 			if doc == nil {
 				return
 			}
 			if first := firstWord.FindString(doc.Text()); !slices.Contains([]string{name, "A", "An", "The"}, first) {
-				found = append(found, t.find(f, doc, "the comment of %s begins with %q", name, first))
+				p.report(f, doc, "the comment of %s begins with %q", name, first)
 			}
 		}
 		for _, decl := range f.Decls {
@@ -34,6 +34,5 @@ func namedComments(t *Tree) (found []Finding) {
 				}
 			}
 		}
-	})
-	return found
+	}
 }

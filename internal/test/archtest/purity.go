@@ -31,25 +31,23 @@ var seededRandNames = map[string]bool{
 
 // purity checks that the core uses no goroutines, channels, select, locks, contexts, wall clock,
 // global randomness, sockets, files or libp2p.
-func purity(t *Tree) (found []Finding) {
-	t.production(func(d *Folder, f *File) {
+func purity(p *pass) {
+	for d, f := range p.production {
 		if !d.Package.Pure() {
-			return
+			continue
 		}
 		for _, spec := range f.Imports {
 			if imported := unquote(spec.Path); isForbidden(imported) {
-				found = append(found, t.find(f, spec, "imports %s", imported))
+				p.report(f, spec, "imports %s", imported)
 			}
 		}
 		names := f.names()
-		ast.Inspect(f.File, func(n ast.Node) bool {
+		for n := range ast.Preorder(f.File) {
 			if why := impure(names, n); why != "" {
-				found = append(found, t.find(f, n, "%s", why))
+				p.report(f, n, "%s", why)
 			}
-			return true
-		})
-	})
-	return found
+		}
+	}
 }
 
 func isForbidden(imported string) bool {

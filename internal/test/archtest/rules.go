@@ -1,9 +1,17 @@
 package archtest
 
+import (
+	"cmp"
+	"fmt"
+	"go/ast"
+	"slices"
+	"strings"
+)
+
 // Rule is a project convention that can be checked automatically.
 type Rule struct {
 	Name  string
-	check func(*Tree) []Finding
+	check func(*pass)
 }
 
 // Rules returns all rules. Any finding of a rule fails TestModule.
@@ -36,9 +44,26 @@ func Rules() []Rule {
 
 // Check runs the rule over t.
 func (r Rule) Check(t *Tree) []Finding {
-	found := r.check(t)
-	for i := range found {
-		found[i].Rule = r.Name
-	}
-	return sorted(found)
+	p := &pass{Tree: t, rule: r.Name}
+	r.check(p)
+	slices.SortFunc(p.found, func(a, b Finding) int {
+		return cmp.Or(strings.Compare(a.Path, b.Path), a.Line-b.Line)
+	})
+	return p.found
+}
+
+// A pass collects the findings of one rule in a tree.
+type pass struct {
+	*Tree
+	rule  string
+	found []Finding
+}
+
+// report adds a finding at the position of an AST node.
+func (p *pass) report(f *File, at ast.Node, format string, args ...any) {
+	p.reportLine(f.Path, p.line(at.Pos()), fmt.Sprintf(format, args...))
+}
+
+func (p *pass) reportLine(path string, line int, text string) {
+	p.found = append(p.found, Finding{p.rule, path, line, text})
 }

@@ -7,7 +7,7 @@ import (
 
 // siblings checks that no two directories with the same parent import each other, directly or
 // through a third. A directory includes those below it. Test support is exempt.
-func siblings(t *Tree) (found []Finding) {
+func siblings(p *pass) {
 	type edge struct {
 		from, to string
 		file     *File
@@ -15,22 +15,21 @@ func siblings(t *Tree) (found []Finding) {
 	}
 	var edges []edge
 	next := map[string][]string{}
-	t.production(func(d *Folder, f *File) {
+	for d, f := range p.production {
 		for _, spec := range f.Imports {
-			imported, isLocal := t.local(unquote(spec.Path))
+			imported, isLocal := p.local(unquote(spec.Path))
 			from, to, ok := diverge(d.Path, imported)
 			if isLocal && ok && d.Package.Kind == Layered {
 				edges = append(edges, edge{from, to, f, spec})
 				next[from] = append(next[from], to)
 			}
 		}
-	})
+	}
 	for _, e := range edges {
 		if reaches(next, e.to, e.from, map[string]bool{}) {
-			found = append(found, t.find(e.file, e.spec, "%s imports %s, which depends on it", e.from, e.to))
+			p.report(e.file, e.spec, "%s imports %s, which depends on it", e.from, e.to)
 		}
 	}
-	return found
 }
 
 // diverge returns the sibling directories that contain a and b. There are none if one of the two

@@ -14,34 +14,30 @@ const (
 )
 
 // sizes checks that no function or file outside tests exceeds its line limit.
-func sizes(t *Tree) (found []Finding) {
-	t.production(func(_ *Folder, f *File) {
+func sizes(p *pass) {
+	for _, f := range p.production {
 		if f.Lines > maxFile {
-			found = append(found, t.find(f, f.Name, "%d lines, at most %d allowed", f.Lines, maxFile))
+			p.report(f, f.Name, "%d lines, at most %d allowed", f.Lines, maxFile)
 		}
 		for _, fn := range functions(f) {
-			if n := t.length(fn); n > maxFunction {
-				found = append(found, t.find(f, fn, "%s has %d lines, at most %d allowed", fn.Name.Name, n, maxFunction))
+			if n := p.length(fn); n > maxFunction {
+				p.report(f, fn, "%s has %d lines, at most %d allowed", fn.Name.Name, n, maxFunction)
 			}
 		}
-	})
-	return found
+	}
 }
 
 // methodCounts checks that no type outside tests has too many methods. Each can reach all of the
 // type's fields, however small the files are. So can those of a type that embeds a pointer to it.
-func methodCounts(t *Tree) (found []Finding) {
+func methodCounts(p *pass) {
 	embedded := map[string][]string{} // by type, the types of its package to which it embeds a pointer
-	t.production(func(d *Folder, f *File) {
-		ast.Inspect(f.File, func(n ast.Node) bool {
-			if spec, ok := n.(*ast.TypeSpec); ok {
-				embedded[d.Path+"."+spec.Name.Name] = embeddedPointers(spec)
-			}
-			return true
-		})
-	})
+	for d, f := range p.production {
+		for spec := range nodes[*ast.TypeSpec](f) {
+			embedded[d.Path+"."+spec.Name.Name] = embeddedPointers(spec)
+		}
+	}
 	counts := map[string]int{}
-	t.production(func(d *Folder, f *File) {
+	for d, f := range p.production {
 		for _, fn := range functions(f) {
 			receiver, _, isMethod := strings.Cut(callerName(fn), ".")
 			if !isMethod {
@@ -51,12 +47,11 @@ func methodCounts(t *Tree) (found []Finding) {
 				name := d.Path + "." + reached
 				counts[name]++
 				if counts[name] == maxMethods+1 {
-					found = append(found, t.find(f, fn, "%s has over %d methods: split it into parts that own their state", reached, maxMethods))
+					p.report(f, fn, "%s has over %d methods: split it into parts that own their state", reached, maxMethods)
 				}
 			}
 		}
-	})
-	return found
+	}
 }
 
 func embeddedPointers(spec *ast.TypeSpec) (names []string) {

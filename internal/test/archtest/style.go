@@ -18,61 +18,52 @@ var vagueName = regexp.MustCompile(`^(util|utils|common|helper|helpers|misc|mana
 var allowedGetters = []string{"GetValue", "GetIPNS", "GetClosestPeers", "GetPublicKey", "GetSize", "GetToken", "GetMeta", "GetOldest"}
 
 // naming checks that no package has a vague name, and that no function name starts with Get.
-func naming(t *Tree) (found []Finding) {
-	for _, d := range t.Folders {
+func naming(p *pass) {
+	for _, d := range p.Folders {
 		if name := path.Base(d.Path); vagueName.MatchString(name) {
-			found = append(found, t.find(d.Files[0], d.Files[0].Name, "directory name %s is too vague", name))
+			p.report(d.Files[0], d.Files[0].Name, "directory name %s is too vague", name)
 		}
 	}
-	t.production(func(_ *Folder, f *File) {
+	for _, f := range p.production {
 		for _, fn := range functions(f) {
 			rest, get := strings.CutPrefix(fn.Name.Name, "Get")
 			if get && !slices.Contains(allowedGetters, fn.Name.Name) && rest != "" && unicode.IsUpper(rune(rest[0])) {
-				found = append(found, t.find(f, fn, "%s: omit the Get prefix", fn.Name.Name))
+				p.report(f, fn, "%s: omit the Get prefix", fn.Name.Name)
 			}
 		}
-	})
-	return found
+	}
 }
 
 // conditions checks that no expression relies on && binding more tightly than ||.
-func conditions(t *Tree) (found []Finding) {
-	is := func(e ast.Node, op token.Token) bool {
+func conditions(p *pass) {
+	isAnd := func(e ast.Expr) bool {
 		b, ok := e.(*ast.BinaryExpr)
-		return ok && b.Op == op
+		return ok && b.Op == token.LAND
 	}
-	t.production(func(_ *Folder, f *File) {
-		ast.Inspect(f.File, func(n ast.Node) bool {
-			if b, _ := n.(*ast.BinaryExpr); is(n, token.LOR) && (is(b.X, token.LAND) || is(b.Y, token.LAND)) {
-				found = append(found, t.find(f, b, "&& inside || needs parentheses or a name"))
+	for _, f := range p.production {
+		for b := range nodes[*ast.BinaryExpr](f) {
+			if b.Op == token.LOR && (isAnd(b.X) || isAnd(b.Y)) {
+				p.report(f, b, "&& inside || needs parentheses or a name")
 			}
-			return true
-		})
-	})
-	return found
+		}
+	}
 }
 
 // errorTexts checks that error strings start in lower case, have no final period or newline, and
 // avoid "failed to".
-func errorTexts(t *Tree) (found []Finding) {
-	t.production(func(_ *Folder, f *File) {
+func errorTexts(p *pass) {
+	for _, f := range p.production {
 		names := f.names()
-		ast.Inspect(f.File, func(n ast.Node) bool {
-			call, ok := n.(*ast.CallExpr)
-			if !ok || len(call.Args) == 0 {
-				return true
-			}
+		for call := range nodes[*ast.CallExpr](f) {
 			imported, name := calledFrom(names, call.Fun)
-			if imported+"."+name != "errors.New" && imported+"."+name != "fmt.Errorf" {
-				return true
+			if len(call.Args) == 0 || (imported+"."+name != "errors.New" && imported+"."+name != "fmt.Errorf") {
+				continue
 			}
 			if lit, ok := call.Args[0].(*ast.BasicLit); ok && badError(unquote(lit)) {
-				found = append(found, t.find(f, call, "error string %s: use lower case, no final punctuation and no \"failed to\"", lit.Value))
+				p.report(f, call, "error string %s: use lower case, no final punctuation and no \"failed to\"", lit.Value)
 			}
-			return true
-		})
-	})
-	return found
+		}
+	}
 }
 
 // capitalized matches a string that starts with a capitalized word. It does not match a mixed-case
@@ -86,37 +77,28 @@ func badError(text string) bool {
 // tests checks that tests sleep only inside a synctest bubble. A sleep in a helper needs a "bubble"
 // marker, and a poll or a timeout for real I/O a "realtime" marker. It also checks that tests skip
 // only when measured data is missing, or through package ostest.
-func tests(t *Tree) (found []Finding) {
-	for _, d := range t.Folders {
-		for _, f := range d.Files {
-			if f.Test {
-				found = append(found, t.sleepsAndSkips(f)...)
-			}
+func tests(p *pass) {
+	for _, f := range p.files {
+		if f.Test {
+			p.sleepsAndSkips(f)
 		}
 	}
-	return found
 }
 
-func (t *Tree) sleepsAndSkips(f *File) (found []Finding) {
+func (p *pass) sleepsAndSkips(f *File) {
 	names := f.names()
 	var bubbles []ast.Node
-	ast.Inspect(f.File, func(n ast.Node) bool {
-		call, ok := n.(*ast.CallExpr)
-		if !ok {
-			return true
-		}
+	for call := range nodes[*ast.CallExpr](f) {
 		switch imported, name := calledFrom(names, call.Fun); {
 		case imported == "testing/synctest" && name == "Test":
 			bubbles = append(bubbles, call)
-		case t.sleeps(imported, name) && !inside(bubbles, call) && !t.marked(f, call, "bubble") && !t.marked(f, call, "realtime"):
-			found = append(found, t.find(f, call, "%s.%s outside a bubble", path.Base(imported), name))
+		case p.sleeps(imported, name) && !inside(bubbles, call) && !p.marked(f, call, "bubble") && !p.marked(f, call, "realtime"):
+			p.report(f, call, "%s.%s outside a bubble", path.Base(imported), name)
 		}
 		if skips(call) && path.Dir(f.Path) != "internal/test/ostest" {
-			found = append(found, t.find(f, call, "skipped test"))
+			p.report(f, call, "skipped test")
 		}
-		return true
-	})
-	return found
+	}
 }
 
 // sleeps reports whether a function waits for a duration.
@@ -146,8 +128,8 @@ func skips(call *ast.CallExpr) bool {
 
 // fuzzed checks that every type with a check method in protocol/wire has a fuzz test named after
 // it. These types are the link messages and the envelope bodies.
-func fuzzed(t *Tree) (found []Finding) {
-	for _, d := range t.Folders {
+func fuzzed(p *pass) {
+	for _, d := range p.Folders {
 		if d.Path != "protocol/wire" {
 			continue
 		}
@@ -162,11 +144,10 @@ func fuzzed(t *Tree) (found []Finding) {
 				if fn.Name.Name != "check" || fn.Recv == nil || have["Fuzz"+receiver(fn)] {
 					continue
 				}
-				found = append(found, t.find(f, fn, "missing fuzz test Fuzz%s", receiver(fn)))
+				p.report(f, fn, "missing fuzz test Fuzz%s", receiver(fn))
 			}
 		}
 	}
-	return found
 }
 
 // unfinishedWord matches markers of unfinished work. Each marker is split in two, so that a search
@@ -174,29 +155,21 @@ func fuzzed(t *Tree) (found []Finding) {
 var unfinishedWord = regexp.MustCompile(`\b(TO` + `DO|FIX` + `ME|XX` + `X|HA` + `CK)\b`)
 
 // unfinished checks that no comment or text file contains a marker of unfinished work.
-func unfinished(t *Tree) (found []Finding) {
-	for _, d := range t.Folders {
-		for _, f := range d.Files {
-			for _, group := range f.Comments {
-				for _, c := range group.List {
-					if word := unfinishedWord.FindString(c.Text); word != "" {
-						found = append(found, t.find(f, c, "%s", word))
-					}
+func unfinished(p *pass) {
+	for _, f := range p.files {
+		for _, group := range f.Comments {
+			for _, c := range group.List {
+				if word := unfinishedWord.FindString(c.Text); word != "" {
+					p.report(f, c, "%s", word)
 				}
 			}
 		}
 	}
-	for _, text := range t.Texts {
+	for _, text := range p.Texts {
 		for i, line := range text.Lines {
 			if word := unfinishedWord.FindString(line); word != "" {
-				found = append(found, Finding{Path: text.Path, Line: i + 1, Text: word})
+				p.reportLine(text.Path, i+1, word)
 			}
 		}
 	}
-	return found
-}
-
-// hasWord reports whether text contains word as a whole word.
-func hasWord(text, word string) bool {
-	return regexp.MustCompile(`\b` + regexp.QuoteMeta(word) + `\b`).MatchString(text)
 }

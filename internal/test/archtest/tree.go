@@ -1,17 +1,16 @@
 package archtest
 
 import (
-	"cmp"
 	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
 	"io/fs"
+	"iter"
 	"os"
 	"path"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 )
@@ -90,7 +89,6 @@ func (t *Tree) visit(name string, d fs.DirEntry, err error) error {
 		if d.Name() == ".git" || d.Name() == "testdata" {
 			return filepath.SkipDir
 		}
-		return nil
 	case path.Ext(rel) == ".go":
 		return t.addFile(name, rel)
 	case isText(rel):
@@ -152,23 +150,38 @@ func (t *Tree) folder(rel string) *Folder {
 	return f
 }
 
-// production calls do for every file that is neither a test nor generated.
-func (t *Tree) production(do func(*Folder, *File)) {
+// files yields every Go file with its directory.
+func (t *Tree) files(yield func(*Folder, *File) bool) {
 	for _, d := range t.Folders {
 		for _, f := range d.Files {
-			if !f.Test && !f.Generated {
-				do(d, f)
+			if !yield(d, f) {
+				return
+			}
+		}
+	}
+}
+
+// production yields every file that is neither a test nor generated.
+func (t *Tree) production(yield func(*Folder, *File) bool) {
+	for d, f := range t.files {
+		if !f.Test && !f.Generated && !yield(d, f) {
+			return
+		}
+	}
+}
+
+// nodes yields the nodes of type N in f, in depth-first order.
+func nodes[N ast.Node](f *File) iter.Seq[N] {
+	return func(yield func(N) bool) {
+		for n := range ast.Preorder(f.File) {
+			if n, ok := n.(N); ok && !yield(n) {
+				return
 			}
 		}
 	}
 }
 
 func (t *Tree) line(p token.Pos) int { return t.fset.Position(p).Line }
-
-// find returns a finding at the position of an AST node. Rule.Check fills in the rule name.
-func (t *Tree) find(f *File, at ast.Node, format string, args ...any) Finding {
-	return Finding{Path: f.Path, Line: t.line(at.Pos()), Text: fmt.Sprintf(format, args...)}
-}
 
 // marked reports whether the line of at has the comment "// word: reason".
 func (t *Tree) marked(f *File, at ast.Node, word string) bool {
@@ -220,11 +233,4 @@ func calledFrom(names map[string]string, e ast.Expr) (imported, name string) {
 		return names[x.Name], sel.Sel.Name
 	}
 	return "", ""
-}
-
-func sorted(all []Finding) []Finding {
-	slices.SortFunc(all, func(a, b Finding) int {
-		return cmp.Or(strings.Compare(a.Path, b.Path), a.Line-b.Line)
-	})
-	return all
 }

@@ -12,24 +12,21 @@ const maxColumns = 100
 
 // width checks that full-line comments are at most maxColumns wide. Indented text in a comment,
 // such as a command or a diagram, may be wider.
-func width(t *Tree) (found []Finding) {
-	for _, d := range t.Folders {
-		for _, f := range d.Files {
-			if f.Generated {
-				continue
-			}
-			source, err := os.ReadFile(filepath.Join(t.Dir, filepath.FromSlash(f.Path)))
-			if err != nil {
-				continue // unlikely, because Load has just parsed the file
-			}
-			for i, line := range strings.Split(string(source), "\n") {
-				if prose(line) && utf8.RuneCountInString(line) > maxColumns {
-					found = append(found, Finding{Path: f.Path, Line: i + 1, Text: "comment line is wider than 100 columns"})
-				}
+func width(p *pass) {
+	for _, f := range p.files {
+		if f.Generated {
+			continue
+		}
+		source, err := os.ReadFile(filepath.Join(p.Dir, filepath.FromSlash(f.Path)))
+		if err != nil {
+			continue // unlikely, because Load has just parsed the file
+		}
+		for i, line := range strings.Split(string(source), "\n") {
+			if prose(line) && utf8.RuneCountInString(line) > maxColumns {
+				p.reportLine(f.Path, i+1, "comment line is wider than 100 columns")
 			}
 		}
 	}
-	return found
 }
 
 // prose reports whether a source line is a full-line comment that is not preformatted.
