@@ -113,7 +113,7 @@ func (c *cluster) checkObjects() error {
 
 // checkAvailable reads the registers. checkHistory judges the values.
 func (c *cluster) checkAvailable() error {
-	for _, name := range append([]string{leaderRegister}, registers...) {
+	for _, name := range allRegisters {
 		for _, node := range c.members() {
 			if r := c.call(request{Op: "read", Key: name}, node); !r.ok() {
 				return errors.New(r.String())

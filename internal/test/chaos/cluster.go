@@ -48,6 +48,8 @@ func newCluster(o options, dir string, h *history) *cluster {
 // registers names the registers that hold lists.
 var registers = []string{"a", "b", "c"}
 
+var allRegisters = append([]string{leaderRegister}, registers...)
+
 // found starts the first nodes and creates the registers.
 func (c *cluster) found() error {
 	for range c.options.nodes {
@@ -58,7 +60,7 @@ func (c *cluster) found() error {
 	if err := c.awaitConnected(); err != nil {
 		return err
 	}
-	for i, name := range append([]string{leaderRegister}, registers...) {
+	for i, name := range allRegisters {
 		if err := c.callUntilOK(request{Op: "create", Key: name, Nodes: []int{i, i + 1, i + 2}}); err != nil {
 			return err
 		}

@@ -167,7 +167,7 @@ func (c *cluster) replace(nodes []int, _ time.Duration) error {
 		if err := errors.Join(c.awaitConnected(), c.add(os.Args[0])); err != nil {
 			return err
 		}
-		for _, name := range append([]string{leaderRegister}, registers...) {
+		for _, name := range allRegisters {
 			if err := c.callUntilOK(request{Op: "set members", Key: name, Nodes: shuffled(c, c.others(node))[:3]}); err != nil {
 				return err
 			}

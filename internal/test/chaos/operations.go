@@ -10,83 +10,59 @@ import (
 	"github.com/tapestry-dolr/tapestry/aggregate"
 )
 
-// operations holds the calls that a worker makes on request.
-var operations = map[string]func(context.Context, *worker, request) (response, error){
-	"read": onRegister(func(ctx context.Context, _ *worker, r *tapestry.Register, _ request) ([]byte, error) {
-		value, _, err := r.Read(ctx)
-		return value, err
-	}),
-	"append": onRegister(func(ctx context.Context, _ *worker, r *tapestry.Register, q request) ([]byte, error) {
-		value, _, err := r.Update(ctx, func(old []byte) ([]byte, error) { return append(old, q.Arg...), nil })
-		return value, err
-	}),
-	"set members": onRegister(func(ctx context.Context, w *worker, r *tapestry.Register, q request) ([]byte, error) {
-		return nil, r.SetMembers(ctx, w.idsOf(q.Nodes)...)
-	}),
-	"create": func(ctx context.Context, w *worker, q request) (response, error) {
-		r, err := w.register(ctx, q.Key, q.Nodes)
-		if err == nil {
-			_, _, err = r.Update(ctx, func(old []byte) ([]byte, error) { return old, nil })
-		}
-		return response{}, err
-	},
-	"merge": merge,
-	"count": func(ctx context.Context, w *worker, q request) (response, error) {
-		total, err := w.node.Counter(q.Key).Add(ctx, int64(len(q.Arg)))
-		return response{Number: total}, err
-	},
-	"put": func(ctx context.Context, w *worker, q request) (response, error) {
+// do makes the call that q asks for.
+func (w *worker) do(ctx context.Context, q request) (r response, err error) {
+	switch q.Op {
+	case "create", "read", "append", "set members":
+		value, err := w.onRegister(ctx, q)
+		return response{Value: string(value)}, err
+	case "merge":
+		return w.merge(ctx, q)
+	case "count":
+		r.Number, err = w.node.Counter(q.Key).Add(ctx, int64(len(q.Arg)))
+	case "put":
 		key := keyFrom(q.Key)
 		public, err := crypto.MarshalPublicKey(key.GetPublic())
-		if err == nil {
-			err = w.node.Routing().PutValue(ctx, routing.KeyForPublicKey(peerOf(key)), public)
+		if err != nil {
+			return r, err
 		}
-		return response{}, err
-	},
-	"get": func(ctx context.Context, w *worker, q request) (response, error) {
-		_, err := w.node.Routing().GetValue(ctx, routing.KeyForPublicKey(peerOf(keyFrom(q.Key))))
-		return response{}, err
-	},
-	"one": func(ctx context.Context, w *worker, q request) (response, error) {
+		return r, w.node.Routing().PutValue(ctx, routing.KeyForPublicKey(peerOf(key)), public)
+	case "get":
+		_, err = w.node.Routing().GetValue(ctx, routing.KeyForPublicKey(peerOf(keyFrom(q.Key))))
+	case "one":
 		d, err := w.node.RouteToObject(ctx, guidOf(service), "one", []byte(q.Arg))
 		return response{Nodes: []int{slices.Index(w.ids, d.Replica.ID)}}, err
-	},
-	"all": func(ctx context.Context, w *worker, q request) (response, error) {
+	case "all":
 		report, err := w.node.RouteToAll(ctx, guidOf(topic), "all", []byte(q.Arg))
 		return response{Handled: report.Handled, Failed: report.Failed}, err
-	},
-	"publish": func(ctx context.Context, w *worker, q request) (response, error) {
-		return response{}, w.node.PublishObject(ctx, guidOf(q.Key), "object")
-	},
-	"unpublish": func(ctx context.Context, w *worker, q request) (response, error) {
-		return response{}, w.node.UnpublishObject(ctx, guidOf(q.Key), "object")
-	},
-	"locate": func(ctx context.Context, w *worker, q request) (r response, _ error) {
+	case "publish":
+		err = w.node.PublishObject(ctx, guidOf(q.Key), "object")
+	case "unpublish":
+		err = w.node.UnpublishObject(ctx, guidOf(q.Key), "object")
+	case "locate":
 		for replica, err := range w.node.LocateObject(ctx, guidOf(q.Key), "object", tapestry.Fresh()) {
 			if err != nil {
 				return r, err
 			}
 			r.Nodes = append(r.Nodes, slices.Index(w.ids, replica.ID))
 		}
-		return r, nil
-	},
-	"status": func(_ context.Context, w *worker, _ request) (response, error) {
+	case "status":
 		s := w.node.Status()
-		return response{Number: int64(len(s.LeafSet)), Failed: s.Resume.Left}, nil
-	},
-	"cut": func(_ context.Context, w *worker, q request) (response, error) {
+		r = response{Number: int64(len(s.LeafSet)), Failed: s.Resume.Left}
+	case "cut":
 		w.blocked.Clear()
 		for _, i := range q.Nodes {
 			p := peerOf(w.key(i))
 			w.blocked.Store(p, true)
 			_ = w.host.Network().ClosePeer(p) // There may be no connection.
 		}
-		return response{}, nil
-	},
-	"shutdown": func(ctx context.Context, w *worker, _ request) (response, error) {
+	case "shutdown":
 		defer w.host.Close()
-		return response{}, w.node.Shutdown(ctx)
-	},
+		err = w.node.Shutdown(ctx)
+	default:
+		panic("unknown operation " + q.Op)
+	}
+	return r, err
 }
 
 func guidOf(name string) tapestry.GUID { return tapestry.GUIDFromBytes([]byte(name)) }
@@ -110,20 +86,29 @@ func (w *worker) register(ctx context.Context, name string, members []int) (*tap
 	return r, err
 }
 
-// onRegister returns an operation that calls f with the register that a request names.
-func onRegister(f func(context.Context, *worker, *tapestry.Register, request) ([]byte, error)) func(context.Context, *worker, request) (response, error) {
-	return func(ctx context.Context, w *worker, q request) (response, error) {
-		r, err := w.register(ctx, q.Key, nil)
-		if err != nil {
-			return response{}, err
-		}
-		value, err := f(ctx, w, r, q)
-		return response{Value: string(value)}, err
+// onRegister makes a call on the register that q names.
+func (w *worker) onRegister(ctx context.Context, q request) (value []byte, err error) {
+	var members []int
+	if q.Op == "create" {
+		members = q.Nodes
 	}
+	r, err := w.register(ctx, q.Key, members)
+	if err != nil {
+		return nil, err
+	}
+	switch q.Op {
+	case "read":
+		value, _, err = r.Read(ctx)
+	case "set members":
+		err = r.SetMembers(ctx, w.idsOf(q.Nodes)...)
+	default: // A create appends nothing.
+		value, _, err = r.Update(ctx, func(old []byte) ([]byte, error) { return append(old, q.Arg...), nil })
+	}
+	return value, err
 }
 
 // merge adds the request's argument, if any, to a set.
-func merge(ctx context.Context, w *worker, q request) (_ response, err error) {
+func (w *worker) merge(ctx context.Context, q request) (_ response, err error) {
 	var delta []byte
 	if q.Arg != "" {
 		if delta, err = aggregate.Answer(aggregate.Tally{q.Arg: 1}); err != nil {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -106,9 +107,7 @@ const requestTimeout = 10 * time.Second
 // call makes a request, and records it in h.
 func (p *process) call(q request, h *history) call {
 	q.Seq = h.nextSeq()
-	if q.Timeout == 0 {
-		q.Timeout = requestTimeout
-	}
+	q.Timeout = cmp.Or(q.Timeout, requestTimeout)
 	waiter := make(chan response, 1)
 	p.waiting.Store(q.Seq, waiter)
 	c := call{node: p.node, request: q, span: span{from: time.Now()}}

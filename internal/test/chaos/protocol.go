@@ -60,7 +60,7 @@ func (o overlay) addrInfo(node int) peer.AddrInfo {
 // A request is a call for a worker to make.
 type request struct {
 	Seq     int
-	Op      string // a key of operations
+	Op      string // see worker.do
 	Key     string
 	Arg     string
 	Token   []byte

@@ -96,7 +96,7 @@ func (w *worker) send(r response) {
 func (w *worker) serve(q request) {
 	ctx, cancel := context.WithTimeout(context.Background(), q.Timeout)
 	defer cancel()
-	r, err := operations[q.Op](ctx, w, q)
+	r, err := w.do(ctx, q)
 	r.Seq = q.Seq
 	if err != nil {
 		r.Err, r.Class = err.Error(), classOf(err)
