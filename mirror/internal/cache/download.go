@@ -34,17 +34,7 @@ const (
 // A download is one attempt to get a blob from peers and its origin. states.go has the order of its
 // steps.
 type download struct {
-	local     *inventory
-	peers     *peerClient
-	origins   *originClient
-	segmenter *segmenter
-	chains    *chains
-	group     *job.Group
-
-	// Shared with the other downloads; see downloader.
-	sources       *transfer.Referee
-	waste         *budget
-	peerDownloads *atomic.Int32
+	*downloader // shared with the other downloads
 
 	blob       Blob
 	digest     Digest
@@ -129,7 +119,7 @@ func (d *download) fromPeers(ctx context.Context, first *peerStream, r *round) e
 	f := transfer.Forward{
 		Sum: d.digest, Size: first.size, States: convertStates[transfer.State](states), Sink: out,
 		Peers:   []transfer.Peer{d.newPeer(first.peer)},
-		Referee: d.sources,
+		Referee: &d.sources,
 		Rivals:  func(ctx context.Context, pace transfer.Pace) []transfer.Rival { return d.rivals(ctx, first, pace) },
 		Buffer:  func() int64 { return max(peerBuffers/int64(d.peerDownloads.Load()), minPeerBuffer) },
 	}

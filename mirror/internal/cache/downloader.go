@@ -199,11 +199,7 @@ func (dl *downloader) fetch(file *blobs.Download, b Blob) {
 
 // newDownload returns a download without a file, which can only search for peers.
 func (dl *downloader) newDownload(b Blob) *download {
-	return &download{
-		local: dl.local, peers: dl.peers, origins: dl.origins, segmenter: dl.segmenter, chains: dl.chains,
-		sources: &dl.sources, waste: &dl.waste, peerDownloads: &dl.peerDownloads, group: dl.group,
-		blob: b, digest: b.Digest,
-	}
+	return &download{downloader: dl, blob: b, digest: b.Digest}
 }
 
 // wholeOnPeer reports whether a peer has all of a blob, and may be used.

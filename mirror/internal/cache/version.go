@@ -143,15 +143,14 @@ func (c *Copier) End(failure error) {
 // An election is the download of a version. It has the claims and the origin of any download.
 type election struct {
 	*download
-	version   Version
-	announcer *announcer
-	begun     bool // clients have the size, and can no longer turn to a digest
+	version Version
+	begun   bool // clients have the size, and can no longer turn to a digest
 }
 
 func (c *Cache) newElection(v Version, file *blobs.Download) *election {
 	d := c.downloader.newDownload(Blob{Digest: v.Name, Size: max(v.Size, 0), Origin: v.Origin, OriginID: v.OriginID})
 	d.file = file
-	return &election{download: d, version: v, announcer: c.announcer}
+	return &election{download: d, version: v}
 }
 
 // elect returns whether this machine is to use the origin, or else sets e.holder. The error is
