@@ -64,9 +64,9 @@ func (m *Mirror) List(ctx context.Context, selectors ...string) ([]Entry, error)
 	names := namesByDigest(pinned)
 	all := []Entry{}
 	for _, e := range m.cache.List(m.candidates(selectors, names)) {
-		sources, public := m.provenance(e.Digest)
+		record := m.gate.Ledger.Get(e.Digest)
 		all = append(all, Entry{
-			Digest: "sha256:" + e.Digest.String(), Size: e.Size, LastUsed: e.LastUsed, Sources: m.sourceNames(sources), Public: public,
+			Digest: "sha256:" + e.Digest.String(), Size: e.Size, LastUsed: e.LastUsed, Sources: m.sourceNames(record.Scopes()), Public: record.Public(),
 			Shared: e.Shared, Pinned: e.Pinned, PinnedBy: names[e.Digest], digest: e.Digest,
 		})
 	}
@@ -147,11 +147,11 @@ func (m *Mirror) addImage(ctx context.Context, parts map[blobs.Digest]bool, name
 	root, ok := registry.Stored(m.gate, origin.Repository{Host: name.Registry, Name: name.Repository}, name.Reference)
 	for manifests := []blobs.Digest{root}; ok && len(manifests) > 0; manifests = manifests[1:] {
 		d := manifests[0]
-		if parts[d] || !m.cached(ctx, d) {
+		if parts[d] || !m.cached(d) {
 			continue
 		}
 		parts[d] = true
-		document, _ := m.cache.ReadAll(ctx, localBlob(d), gate.MaxManifest) // an unreadable manifest has no parts
+		document, _ := m.cache.ReadAll(ctx, cache.LocalBlob(d), gate.MaxManifest) // an unreadable manifest has no parts
 		children := registry.Parts(document)
 		if gjson.GetBytes(document, "manifests").Exists() {
 			manifests = append(manifests, children...)
@@ -161,11 +161,6 @@ func (m *Mirror) addImage(ctx context.Context, parts map[blobs.Digest]bool, name
 			parts[child] = true
 		}
 	}
-}
-
-// localBlob describes a blob that must come from neither an origin nor a peer.
-func localBlob(d blobs.Digest) cache.Blob {
-	return cache.Blob{Digest: d, Allow: func(_ context.Context, c cache.Copy) bool { return !c.Peer }}
 }
 
 // A RemoveReport is the result of [Mirror.Remove].

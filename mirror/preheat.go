@@ -220,11 +220,11 @@ func (j *preheatJob) checkKept(ctx context.Context, plan *preheat.Plan) error {
 		}
 	}
 	for _, d := range digests {
-		if j.m.cached(ctx, d) {
+		if j.m.cached(d) {
 			continue
 		}
 		// A download releases its last byte before it is stored, and Fetch waits for it.
-		if j.m.cache.Fetch(ctx, localBlob(d), nil) != nil || !j.m.cached(ctx, d) {
+		if j.m.cache.Fetch(ctx, cache.LocalBlob(d)) != nil || !j.m.cached(d) {
 			return cmp.Or(context.Cause(ctx), fmt.Errorf("the cache did not keep sha256:%v: the disk is full, other downloads leave no room, or the origin forbids it", d))
 		}
 	}
@@ -293,7 +293,7 @@ func (j *preheatJob) pullFiles(ctx context.Context, files []preheat.File) (diges
 	// The cached files come first, so that the downloads do not evict them.
 	var cached, missing []preheat.File
 	for _, f := range files {
-		if j.m.cached(ctx, f.Digest) {
+		if j.m.cached(f.Digest) {
 			cached = append(cached, f)
 		} else {
 			missing = append(missing, f)
@@ -319,7 +319,7 @@ func (j *preheatJob) pullFile(ctx context.Context, f preheat.File) (blobs.Digest
 	if err := context.Cause(ctx); err != nil {
 		return f.Digest, err
 	}
-	if j.m.cached(ctx, f.Digest) {
+	if j.m.cached(f.Digest) {
 		err := j.client.Touch(ctx, f)
 		if err == nil {
 			j.bytes.Add(f.Size)
@@ -329,7 +329,7 @@ func (j *preheatJob) pullFile(ctx context.Context, f preheat.File) (blobs.Digest
 	return j.client.Pull(ctx, f, func(n int64) { j.bytes.Add(n) })
 }
 
-func (m *Mirror) cached(ctx context.Context, d blobs.Digest) bool {
-	_, ok := m.cache.Stat(ctx, d)
+func (m *Mirror) cached(d blobs.Digest) bool {
+	_, ok := m.cache.Stat(d)
 	return ok
 }

@@ -1,10 +1,6 @@
 package mirror
 
-import (
-	"time"
-
-	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
-)
+import "time"
 
 // Status describes a mirror. Its counts of bytes begin at the mirror's start.
 type Status struct {
@@ -46,10 +42,4 @@ func (m *Mirror) Status() Status {
 		s.Unreachable = append(s.Unreachable, OriginFailure(f))
 	}
 	return s
-}
-
-// provenance returns the repositories from which a blob is known, and whether it is public.
-func (m *Mirror) provenance(d blobs.Digest) (sources []string, public bool) {
-	r := m.gate.Ledger.Get(d)
-	return r.Scopes(), r.Public()
 }

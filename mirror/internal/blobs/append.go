@@ -69,13 +69,10 @@ func (l *Download) Reach() int64 {
 	return max(l.have, l.discarded)
 }
 
-// Rehash hashes what an earlier run has left. Other methods do that when they need to.
-func (l *Download) Rehash() error { return l.reread() }
-
 // Resume drops an incomplete last part that an earlier run has left, and returns the states after
 // the complete parts.
 func (l *Download) Resume() ([]State, error) {
-	if err := l.reread(); err != nil {
+	if err := l.Rehash(); err != nil {
 		return nil, err
 	}
 	if parts := l.have / PartSize; l.accepted <= parts*PartSize && l.have%PartSize != 0 {

@@ -117,7 +117,7 @@ func (l *Download) Write(b []byte) (written int, err error) {
 
 // Complete reports whether the bytes written so far are the whole blob, and if so sets the size.
 func (l *Download) Complete() (bool, error) {
-	if err := l.reread(); err != nil || !l.hasDigest() {
+	if err := l.Rehash(); err != nil || !l.hasDigest() {
 		return false, err
 	}
 	l.change(func() { l.size = l.have })
@@ -161,7 +161,7 @@ func (l *Download) check() error {
 	if l.have != l.size {
 		return io.ErrUnexpectedEOF
 	}
-	if err := l.reread(); err != nil {
+	if err := l.Rehash(); err != nil {
 		return err
 	}
 	if !l.hasDigest() {

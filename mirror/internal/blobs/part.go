@@ -19,7 +19,7 @@ func (l *Download) put(b []byte) (int, error) {
 	} else if l.have+int64(len(b)) > l.size {
 		return 0, fmt.Errorf("more than %d bytes: %w", l.size, ErrWrong)
 	}
-	if err := l.reread(); err != nil {
+	if err := l.Rehash(); err != nil {
 		return 0, err
 	}
 	l.checkDiscarded(b)
@@ -61,7 +61,7 @@ func (l *Download) Restart() error {
 
 // Back rewinds to the end of an earlier part. Readers that have read further get an error.
 func (l *Download) Back(parts int) error {
-	if err := l.reread(); err != nil {
+	if err := l.Rehash(); err != nil {
 		return err
 	}
 	var s State
@@ -87,8 +87,8 @@ func (l *Download) rewind(to int64) {
 	})
 }
 
-// reread hashes the bytes that an earlier run has left.
-func (l *Download) reread() error {
+// Rehash hashes what an earlier run has left. Other methods do that when they need to.
+func (l *Download) Rehash() error {
 	if l.hash != nil {
 		return nil
 	}

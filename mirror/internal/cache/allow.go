@@ -22,6 +22,12 @@ type Copy struct {
 	ReadAt func(ctx context.Context, p []byte, off int64) error
 }
 
+// IsLocal is a [Blob.Allow] that rejects the copies of peers.
+func IsLocal(_ context.Context, c Copy) bool { return !c.Peer }
+
+// LocalBlob describes a blob that must come from neither an origin nor a peer.
+func LocalBlob(d Digest) Blob { return Blob{Digest: d, Allow: IsLocal} }
+
 // allowLocal returns file if b.Allow accepts it, or else a shared copy that it accepts. It closes
 // file unless it returns it.
 func (dl *downloader) allowLocal(ctx context.Context, b Blob, file *blobs.Reader) (*blobs.Reader, error) {

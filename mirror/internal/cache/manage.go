@@ -27,7 +27,7 @@ func (c *Cache) List(digests []Digest) []Entry {
 	slices.SortFunc(digests, func(a, b Digest) int { return bytes.Compare(a[:], b[:]) })
 	var entries []Entry
 	for _, d := range slices.Compact(digests) {
-		if size, ok := c.Stat(c.group.Context(), d); ok {
+		if size, ok := c.Stat(d); ok {
 			entries = append(entries, Entry{d, size, c.store.LastUsed(d), c.store.Pinned(d), !c.store.Has(d)})
 		}
 	}

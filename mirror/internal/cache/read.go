@@ -11,7 +11,7 @@ import (
 )
 
 // Stat returns the size of a complete copy in the cache or in a shared directory.
-func (c *Cache) Stat(_ context.Context, d Digest) (size int64, ok bool) {
+func (c *Cache) Stat(d Digest) (size int64, ok bool) {
 	if size, ok = c.store.Size(d); ok {
 		return size, true
 	}
@@ -52,30 +52,15 @@ func (c *Cache) ReadAll(ctx context.Context, b Blob, limit int64) ([]byte, error
 	return data, nil
 }
 
-// Fetch returns when the blob is in the cache. It calls progress, if not nil, as data arrives.
-func (c *Cache) Fetch(ctx context.Context, b Blob, progress func(have, size int64)) error {
+// Fetch returns when the blob is in the cache.
+func (c *Cache) Fetch(ctx context.Context, b Blob) error {
 	for try := 1; ; try++ {
-		file, size, err := c.downloader.openSized(ctx, b, true)
+		file, _, err := c.downloader.openSized(ctx, b, true)
 		if err != nil {
 			return err
 		}
-		for have := int64(-1); have < size && err == nil; {
-			if err = file.Await(ctx, have); err == nil {
-				if have = file.Have(); progress != nil {
-					progress(have, size)
-				}
-			}
-			if !c.store.Arrives(b.Digest) {
-				break
-			}
-		}
-		if err == nil {
-			err = file.Await(ctx, 1<<62) // until the download has ended
-		}
+		err = file.Await(ctx, 1<<62) // until the download has ended
 		file.Close()
-		if err == nil && progress != nil {
-			progress(size, size)
-		}
 		if !errors.Is(err, blobs.ErrWrong) || try == maxAttempts {
 			return err
 		}

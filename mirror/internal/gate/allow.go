@@ -22,8 +22,6 @@ type candidate struct {
 	exposed bool
 }
 
-func isLocal(_ context.Context, c cache.Copy) bool { return !c.Peer }
-
 // allow reports whether the request may use a copy. Consent is nil while the origin is unavailable.
 func (r *request) allow(ctx context.Context, consent *Consent, copy cache.Copy) bool {
 	c, ok := r.describe(ctx, copy)

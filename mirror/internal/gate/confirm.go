@@ -114,7 +114,7 @@ func (c *confirmation) visit(ctx context.Context, manifest Content, depth int) {
 	if !c.gate.Ledger.Get(manifest.Digest).In(manifest.Scope) {
 		return // asking about its parts would reveal their digests to the origin
 	}
-	data, err := c.gate.Cache.ReadAll(ctx, cache.Blob{Digest: manifest.Digest, Allow: isLocal}, MaxManifest)
+	data, err := c.gate.Cache.ReadAll(ctx, cache.LocalBlob(manifest.Digest), MaxManifest)
 	if err != nil {
 		return // it has been evicted
 	}
@@ -197,12 +197,12 @@ func (r *request) proveCopy(ctx context.Context) error {
 		}
 		return false
 	}
-	_ = g.Cache.Fetch(ctx, b, nil) // It fails, because Allow rejects every copy.
+	_ = g.Cache.Fetch(ctx, b) // It fails, because Allow rejects every copy.
 	if proven.Load() {
 		g.prove(r.Digest, r.grants(*r.Consent)...)
 		return nil
 	}
-	size, stored := g.Cache.Stat(ctx, r.Digest)
+	size, stored := g.Cache.Stat(r.Digest)
 	if !stored && r.Consent.Size > sampleSize {
 		return nil
 	}

@@ -214,7 +214,7 @@ func (g *Gate) stored(d blobs.Digest) bool {
 	if g.Cache == nil {
 		return true
 	}
-	_, ok := g.Cache.Stat(context.Background(), d)
+	_, ok := g.Cache.Stat(d)
 	return ok
 }
 

@@ -30,7 +30,7 @@ func (g *Gate) migrate(parts func(manifest []byte) []blobs.Digest) {
 	seen := map[blobs.Digest]bool{}
 	for i := 0; i < len(queue); i++ {
 		d := queue[i]
-		size, stored := g.Cache.Stat(ctx, d)
+		size, stored := g.Cache.Stat(d)
 		if seen[d] || !stored {
 			continue
 		}
@@ -38,8 +38,7 @@ func (g *Gate) migrate(parts func(manifest []byte) []blobs.Digest) {
 		if size > MaxManifest {
 			continue
 		}
-		local := cache.Blob{Digest: d, Allow: isLocal}
-		if data, err := g.Cache.ReadAll(ctx, local, MaxManifest); err == nil {
+		if data, err := g.Cache.ReadAll(ctx, cache.LocalBlob(d), MaxManifest); err == nil {
 			queue = append(queue, parts(data)...)
 		}
 	}

@@ -1,7 +1,6 @@
 package urlcache
 
 import (
-	"context"
 	"errors"
 	"maps"
 	"net/http"
@@ -51,7 +50,7 @@ func (u *request) serveKnown(e representation, after action) error {
 func (u *request) findBody(e representation) error {
 	d, err := blobs.ParseDigest(e.Digest)
 	status, _ := httpcache.Evaluate(u.Request.Request, e.Header, e.Validator)
-	if _, here := u.cache.Blobs.Stat(u.Context(), d); err != nil || here || status != http.StatusOK || u.Method == http.MethodHead {
+	if _, here := u.cache.Blobs.Stat(d); err != nil || here || status != http.StatusOK || u.Method == http.MethodHead {
 		return err
 	}
 	if u.usesPeers() && u.cache.Blobs.FindOnPeers(u.Context(), d, e.Size, e.peer) {
@@ -145,7 +144,7 @@ func (u *request) serve(e representation, why basis) error {
 			b.Origin = &source{request: u, version: e}
 		}
 		if !u.usesPeers() {
-			b.Allow = func(_ context.Context, c cache.Copy) bool { return !c.Peer }
+			b.Allow = cache.IsLocal
 		}
 		u.noteUse()
 		return u.cache.Blobs.Serve(u.w, r, b)
