@@ -53,7 +53,6 @@ func (s *Store) Evict(d Digest, stamp Stamp) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.stamps[d].reported.Equal(stamp) {
-		s.forget(s.whole, d)
-		s.deleteWhole(d)
+		s.remove(d)
 	}
 }

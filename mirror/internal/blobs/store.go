@@ -176,8 +176,7 @@ func (s *Store) Remove(d Digest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.whole.Contains(d) {
-		s.forget(s.whole, d)
-		s.deleteWhole(d)
+		s.remove(d)
 	}
 }
 
@@ -188,9 +187,13 @@ func (s *Store) RemoveUnpinned(d Digest) bool {
 	if _, pinned := s.pins[d]; pinned || !s.whole.Contains(d) {
 		return false
 	}
+	s.remove(d)
+	return true
+}
+
+func (s *Store) remove(d Digest) {
 	s.forget(s.whole, d)
 	s.deleteWhole(d)
-	return true
 }
 
 // Begin starts a download. If one is already running, began is false.

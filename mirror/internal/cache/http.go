@@ -64,10 +64,8 @@ func (c *Cache) Serve(w http.ResponseWriter, r *http.Request, b Blob) error {
 		}
 		from = &pacedReader{Reader: body, ctx: r.Context(), verification: v, digest: b.Digest, ranged: ranged}
 	}
-	to := &counted{ResponseWriter: w}
-	http.ServeContent(to, r, "", time.Time{}, from)
-	c.served.add(r, to.bytes)
-	if to.bytes > 0 && body.Whole() && !isShortRange(r, body) {
+	sent := c.serveContent(w, r, from)
+	if sent > 0 && body.Whole() && !isShortRange(r, body) {
 		c.verifier.noteTransfer(b.Digest)
 	}
 	return nil
@@ -76,6 +74,14 @@ func (c *Cache) Serve(w http.ResponseWriter, r *http.Request, b Blob) error {
 // ServeDirect is like Serve, but streams the blob from its origin and uses no cached copy.
 func (c *Cache) ServeDirect(w http.ResponseWriter, r *http.Request, b Blob) error {
 	return c.proxy.serve(w, r, b)
+}
+
+// serveContent responds with content, and returns the number of bytes that it has sent and counted.
+func (c *Cache) serveContent(w http.ResponseWriter, r *http.Request, content io.ReadSeeker) int64 {
+	to := &counted{ResponseWriter: w}
+	http.ServeContent(to, r, "", time.Time{}, content)
+	c.served.add(r, to.bytes)
+	return to.bytes
 }
 
 type unmeteredKey struct{}

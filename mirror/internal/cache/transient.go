@@ -101,8 +101,6 @@ func (c *Cache) sendTransient(w http.ResponseWriter, r *http.Request, b Blob, bo
 	if want, ok := requestedRange(r, size); ok && ifRangeHolds(w, r) {
 		body.Follow(want.from)
 	}
-	to := &counted{ResponseWriter: w}
-	http.ServeContent(to, r, "", time.Time{}, body)
-	c.served.add(r, to.bytes)
+	c.serveContent(w, r, body)
 	return true
 }

@@ -64,9 +64,7 @@ func (c *Cache) ServeVersion(w http.ResponseWriter, r *http.Request, v Version) 
 		return c.origins.open(r.Context(), e.blob, span{from: at})
 	}}
 	defer rest.end()
-	to := &counted{ResponseWriter: w}
-	http.ServeContent(to, r, "", time.Time{}, rest)
-	c.served.add(r, to.bytes)
+	c.serveContent(w, r, rest)
 	if v.Size == 0 {
 		_ = body.Await(r.Context(), 0) // It has no last byte to hold back.
 	}

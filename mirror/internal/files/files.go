@@ -35,7 +35,7 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf("from: %q: want the file's https URL, without a password", r.URL.Query().Get("from")), http.StatusBadRequest)
 		return
 	case !h.Gate.Lists(from.Host) && !h.Gate.Lists(from.Hostname()):
-		http.Error(w, from.Host+" is not among the mirror's origins; its operator can add it with --mirror-origin", http.StatusForbidden)
+		http.Error(w, from.Host+gate.NotAnOrigin, http.StatusForbidden)
 		return
 	}
 	remote := origin.IsRemote(r)

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"golang.org/x/net/html"
 )
 
@@ -89,11 +90,7 @@ func newIndexWriter(w http.ResponseWriter, r *http.Request, f *format, l links) 
 	} else {
 		r.Header.Del("Accept-Encoding")
 	}
-	index := &indexWriter{ResponseWriter: w, format: f, links: l}
-	if index.base = "http://" + r.Host; r.TLS != nil {
-		index.base = "https://" + r.Host
-	}
-	return index
+	return &indexWriter{ResponseWriter: w, format: f, links: l, base: origin.MirrorURL(r)}
 }
 
 // WriteHeader implements http.ResponseWriter.

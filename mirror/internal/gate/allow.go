@@ -180,7 +180,7 @@ func (r *request) sample(ctx context.Context, consent *Consent, c candidate) boo
 	if symbols := slices.Compact(slices.Sorted(slices.Values(want))); len(symbols) < minSampleSymbols && !c.Public() {
 		return false
 	}
-	q := origin.Request{URL: r.URL, Header: r.Header, Credential: consent.Credential, Repository: r.Repository, Remote: r.Remote}
+	q := r.originRequest(consent.Credential)
 	d, err := r.gate.Origin.Open(ctx, q, offset, offset+sampleSize, consent.Size)
 	if err != nil {
 		return false

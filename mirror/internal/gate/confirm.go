@@ -51,7 +51,7 @@ type confirmation struct {
 // Confirm has the origin confirm, in the background, that a manifest and its parts are in their
 // scope. It skips those that the client requests itself, and those of which there is no copy.
 func (g *Gate) Confirm(manifest Content, consent Consent, parts PartsFunc) {
-	key := contentKey{manifest.Scope, manifest.Client.Fingerprint(), manifest.Digest}
+	key := manifest.contentKey(manifest.Digest)
 	public := g.isPublic(manifest.Access)
 	if then, ok := g.confirmed.Get(key); ok && then == public {
 		return
@@ -62,7 +62,7 @@ func (g *Gate) Confirm(manifest Content, consent Consent, parts PartsFunc) {
 // startConfirmation starts the work of Confirm. If recheck is set, parts without a copy get another
 // chance once the shared directories have been listed again.
 func (g *Gate) startConfirmation(manifest Content, consent Consent, parts PartsFunc, recheck bool) {
-	key := contentKey{manifest.Scope, manifest.Client.Fingerprint(), manifest.Digest}
+	key := manifest.contentKey(manifest.Digest)
 	public := g.isPublic(manifest.Access)
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -99,7 +99,7 @@ func (g *Gate) startConfirmation(manifest Content, consent Consent, parts PartsF
 // awaitIdle waits until a client has no request in progress in its scope.
 func (g *Gate) awaitIdle(ctx context.Context, a Access) {
 	for range partTTL / confirmDelay {
-		if !job.Sleep(ctx, confirmDelay) || g.serving.add(clientKey{a.Scope, a.Client.Fingerprint()}, 0) == 0 {
+		if !job.Sleep(ctx, confirmDelay) || g.serving.add(a.clientKey(), 0) == 0 {
 			return
 		}
 	}

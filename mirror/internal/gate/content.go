@@ -68,16 +68,19 @@ type clientKey struct {
 
 // contentKey names a blob as one client requests it.
 type contentKey struct {
-	scope  string
-	client origin.Fingerprint
+	clientKey
 	digest blobs.Digest
 }
+
+func (a Access) clientKey() clientKey { return clientKey{a.Scope, a.Client.Fingerprint()} }
+
+func (a Access) contentKey(d blobs.Digest) contentKey { return contentKey{a.clientKey(), d} }
 
 // ExtendConsent lets one request for a part inherit the consent for its tag or manifest, which
 // saves the origin a request. That is no proof that the part is in the scope, because anyone may
 // have written the manifest.
 func (g *Gate) ExtendConsent(a Access, consent Consent, d blobs.Digest, size int64) {
-	key := contentKey{a.Scope, a.Client.Fingerprint(), d}
+	key := a.contentKey(d)
 	if !consent.stale {
 		g.named.Put(key, consent.Time)
 	}
@@ -97,7 +100,7 @@ func (g *Gate) ExtendTagConsent(a Access, r Result, d blobs.Digest) {
 
 // inheritConsent sets c.Consent if an earlier consent extends to the request.
 func (g *Gate) inheritConsent(c *Content, consume bool) {
-	key := contentKey{c.Scope, c.Client.Fingerprint(), c.Digest}
+	key := c.contentKey(c.Digest)
 	t, ok := g.extended.Get(key)
 	if !ok && !consume && !c.PlainFile {
 		t, ok = g.ranges.Get(key)
@@ -129,7 +132,7 @@ func (g *Gate) Serve(w http.ResponseWriter, r *http.Request, c Content) error {
 	return req.run(r.Context(), func(b cache.Blob, direct bool) error {
 		consent := req.consent()
 		if c.Consent == nil && consent != nil && r.Header.Get("Range") != "" {
-			g.ranges.Put(contentKey{c.Scope, c.Client.Fingerprint(), c.Digest}, *consent)
+			g.ranges.Put(c.contentKey(c.Digest), *consent)
 		}
 		if r.Method == http.MethodHead && consent != nil && consent.Size > 0 {
 			// Only the size is needed, and the origin has just sent it.

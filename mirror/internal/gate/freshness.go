@@ -28,7 +28,7 @@ func (r *request) freshness() (f origin.Freshness, reused bool) {
 		return r.Arrival, false // Only a new token can end the suspension.
 	}
 	oldest := time.Now().Add(-maxTokenAge)
-	if t, ok := r.gate.named.Get(contentKey{r.Scope, r.Client.Fingerprint(), r.Digest}); ok {
+	if t, ok := r.gate.named.Get(r.contentKey(r.Digest)); ok {
 		return origin.Since(t).After(oldest), true
 	}
 	if record := r.gate.Ledger.Get(r.Digest); r.covers(record, r.Client) {

@@ -60,7 +60,8 @@ const drainTimeout = 50 * time.Millisecond
 
 // probe checks that the origin would send the content in response to credential c.
 func (r *request) probe(ctx context.Context, c origin.Credential) (Consent, error) {
-	q := origin.Request{Method: http.MethodHead, URL: r.URL, Header: r.Header, Credential: c, Repository: r.Repository, Remote: r.Remote}
+	q := r.originRequest(c)
+	q.Method = http.MethodHead
 	if r.manifest {
 		return r.probeManifest(ctx, q)
 	}

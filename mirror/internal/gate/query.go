@@ -144,7 +144,7 @@ func (g *Gate) resolve(ctx context.Context, q Query) (Result, error) {
 }
 
 func (q Query) series() seriesKey {
-	return seriesKey{clientKey{q.Scope, q.Client.Fingerprint()}, q.Series}
+	return seriesKey{q.clientKey(), q.Series}
 }
 
 func (g *Gate) reportStale(q Query, r Result, cause error) {
@@ -305,6 +305,15 @@ func (g *Gate) Send(ctx context.Context, q origin.Request) (responses.Response, 
 		err = origin.ErrUncacheable
 	}
 	return r, err
+}
+
+// Sender returns a [Query.Fetch] that sends q with the credential that it is given.
+func (g *Gate) Sender(q origin.Request) func(context.Context, origin.Credential) (responses.Response, error) {
+	return func(ctx context.Context, c origin.Credential) (responses.Response, error) {
+		q := q
+		q.Credential = c
+		return g.Send(ctx, q)
+	}
 }
 
 // storedNames returns the names under which the response to credential c may have been stored.

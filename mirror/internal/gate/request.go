@@ -40,8 +40,8 @@ type request struct {
 // run calls use with a blob that the client may have. If direct is set, use must not read a copy.
 func (r *request) run(ctx context.Context, use func(b cache.Blob, direct bool) error) error {
 	g := r.gate
-	g.serving.add(clientKey{r.Scope, r.Client.Fingerprint()}, 1)
-	defer g.serving.add(clientKey{r.Scope, r.Client.Fingerprint()}, -1)
+	g.serving.add(r.clientKey(), 1)
+	defer g.serving.add(r.clientKey(), -1)
 	if r.Consent != nil && r.Consent.stale {
 		r.recalled = *r.Consent
 		r.Consent = nil
@@ -137,6 +137,11 @@ func (r *request) originID() string {
 		return r.Scope
 	}
 	return r.Host
+}
+
+// originRequest returns a request for the content, without a method.
+func (r *request) originRequest(c origin.Credential) origin.Request {
+	return origin.Request{URL: r.URL, Header: r.Header, Credential: c, Repository: r.Repository, Remote: r.Remote}
 }
 
 func (r *request) grant(c Consent) provenance.Grant {

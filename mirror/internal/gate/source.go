@@ -24,7 +24,7 @@ type source struct {
 
 // Open implements cache.Origin.
 func (s *source) Open(ctx context.Context, from, to int64) (io.ReadCloser, int64, error) {
-	q := origin.Request{URL: s.URL, Header: s.Header, Credential: s.credential, Repository: s.Repository, Remote: s.Remote}
+	q := s.originRequest(s.credential)
 	d, err := s.gate.Origin.Open(ctx, q, from, to, s.consent().Size)
 	if err != nil {
 		switch {

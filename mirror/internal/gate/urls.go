@@ -32,9 +32,12 @@ func named(patterns []string) func(*url.URL) bool {
 	return func(u *url.URL) bool { return matchesURL(exact, u) }
 }
 
+// NotAnOrigin follows the name of a host in a refusal.
+const NotAnOrigin = " is not among the mirror's origins; its operator can add it with --mirror-origin"
+
 // Unlisted explains the refusal of a host for which ListsURL is false.
 func Unlisted(host string) string {
-	return host + " is not among the mirror's origins; its operator can add it with --mirror-origin " + host
+	return host + NotAnOrigin + " " + host
 }
 
 func matchesURL(patterns []string, u *url.URL) bool {

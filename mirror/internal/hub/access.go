@@ -42,8 +42,7 @@ func commitOf(r responses.Response) string {
 
 // isPublicCommit reports whether the hub describes a commit to an anonymous request, as not gated.
 func (q *request) isPublicCommit(ctx context.Context, commit string) bool {
-	listing := resource{kind: q.resource.kind, name: q.resource.name, verb: "revision", revision: commit}
-	r, err := q.gate.Send(ctx, origin.Request{Method: http.MethodGet, URL: q.url + listing.target(), Header: q.header})
+	r, err := q.gate.Send(ctx, origin.Request{Method: http.MethodGet, URL: q.revisionURL(commit), Header: q.header})
 	var info repositoryInfo
 	return err == nil && json.Unmarshal(r.Body, &info) == nil && info.Commit == commit && !isGated(r)
 }

@@ -66,10 +66,12 @@ func (q *request) describeFile() (gate.Result, error) {
 	}
 	query := q.query(responses.Key{Method: http.MethodHead, URL: q.url + q.target})
 	query.Fetch = func(ctx context.Context, c origin.Credential) (responses.Response, error) {
-		r, err := q.gate.Send(ctx, origin.Request{Method: http.MethodHead, URL: query.Key.URL, Header: q.header, Credential: c, StopAtRedirect: true})
+		send := origin.Request{Method: http.MethodHead, URL: query.Key.URL, Header: q.header, Credential: c, StopAtRedirect: true}
+		r, err := q.gate.Send(ctx, send)
 		if err == nil && r.Status >= 300 && r.Header.Get("X-Repo-Commit") == "" && r.Header.Get("X-Linked-Etag") == "" {
 			// The repository has moved to another host, or this is the way to a sign-in page.
-			return q.gate.Send(ctx, origin.Request{Method: http.MethodHead, URL: query.Key.URL, Header: q.header, Credential: c})
+			send.StopAtRedirect = false
+			return q.gate.Send(ctx, send)
 		}
 		return r, err
 	}
@@ -129,9 +131,7 @@ func (q *request) serveSmallFile(head gate.Result) error {
 	} else {
 		query := q.query(key)
 		query.Edition = func(responses.Response) string { return commitOf(head.Response) }
-		query.Fetch = func(ctx context.Context, c origin.Credential) (responses.Response, error) {
-			return q.gate.Send(ctx, origin.Request{Method: http.MethodGet, URL: q.smallFileURL(head), Header: q.header, Credential: c})
-		}
+		query.Fetch = q.gate.Sender(origin.Request{Method: http.MethodGet, URL: q.smallFileURL(head), Header: q.header})
 		result, err := q.gate.Resolve(q.r.Context(), query)
 		if errors.Is(err, origin.ErrUncacheable) {
 			return q.relay(origin.Request{URL: key.URL, Header: q.header})

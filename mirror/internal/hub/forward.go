@@ -108,9 +108,4 @@ func (q *request) atMirror(u string) string {
 }
 
 // endpoint returns the client's HF_ENDPOINT.
-func (q *request) endpoint() string {
-	if q.r.TLS != nil {
-		return "https://" + q.r.Host + Prefix
-	}
-	return "http://" + q.r.Host + Prefix
-}
+func (q *request) endpoint() string { return origin.MirrorURL(q.r) + Prefix }

@@ -6,7 +6,6 @@
 package hub
 
 import (
-	"context"
 	"errors"
 	"io"
 	"net/http"
@@ -75,7 +74,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.NotFound(w, r)
 		return
 	case !h.gate.Permits(h.host):
-		http.Error(w, h.host+" is not among the mirror's origins; its operator can add it with --mirror-origin", http.StatusForbidden)
+		http.Error(w, h.host+gate.NotAnOrigin, http.StatusForbidden)
 		return
 	}
 	q := &request{Handler: h, w: w, r: r, target: path, header: origin.ClientHeader(r)}
@@ -126,11 +125,7 @@ func (q *request) serveAPI() error {
 	}
 	query := q.query(responses.Key{Method: send.Method, URL: send.URL, Body: string(body)})
 	query.Redacted = isGated
-	query.Fetch = func(ctx context.Context, c origin.Credential) (responses.Response, error) {
-		send := send
-		send.Credential = c
-		return q.gate.Send(ctx, send)
-	}
+	query.Fetch = q.gate.Sender(send)
 	result, err := q.gate.Resolve(q.r.Context(), query)
 	if errors.Is(err, origin.ErrUncacheable) || (errors.Is(err, origin.ErrNotContent) && q.resource.verb == "") {
 		return q.relay(send)

@@ -33,8 +33,13 @@ func (q *request) keyAt(key responses.Key, commit string) responses.Key {
 
 // commitKey is the key of a response whose X-Repo-Commit is the commit of the requested revision.
 func (q *request) commitKey() responses.Key {
-	r := resource{kind: q.resource.kind, name: q.resource.name, verb: "revision", revision: q.resource.revision}
-	return responses.Key{Method: "COMMIT", URL: q.url + r.target()}
+	return responses.Key{Method: "COMMIT", URL: q.revisionURL(q.resource.revision)}
+}
+
+// revisionURL returns the URL at which the hub describes a revision of the repository.
+func (q *request) revisionURL(revision string) string {
+	r := resource{kind: q.resource.kind, name: q.resource.name, verb: "revision", revision: revision}
+	return q.url + r.target()
 }
 
 // repositoryInfo is the part of the response to a revision request that the mirror reads.
@@ -95,8 +100,7 @@ func (q *request) recall(key responses.Key, lookup gate.Lookup) (gate.Result, bo
 // recallAbsence returns a 404 if the stored listing of a commit lacks the requested file. Libraries
 // probe for many optional files, and fail if they get any other error.
 func (q *request) recallAbsence(commit string, lookup gate.Lookup) (gate.Result, bool) {
-	listing := resource{kind: q.resource.kind, name: q.resource.name, verb: "revision", revision: commit}
-	r, ok := lookup(responses.Key{Method: http.MethodGet, URL: q.url + listing.target()})
+	r, ok := lookup(responses.Key{Method: http.MethodGet, URL: q.revisionURL(commit)})
 	var info repositoryInfo
 	if !ok || r.Status != http.StatusOK || json.Unmarshal(r.Body, &info) != nil || len(info.Files) == 0 || len(info.Files) >= maxListedFiles {
 		return gate.Result{}, false

@@ -9,6 +9,14 @@ import (
 // use the User-Agent for statistics and policies.
 func ClientHeader(r *http.Request) http.Header { return http.Header{"User-Agent": {r.UserAgent()}} }
 
+// MirrorURL returns the scheme and host by which the client of r has reached the mirror.
+func MirrorURL(r *http.Request) string {
+	if r.TLS != nil {
+		return "https://" + r.Host
+	}
+	return "http://" + r.Host
+}
+
 // extendUserAgent returns the User-Agent in header, followed by the mirror's.
 func extendUserAgent(header http.Header) string {
 	return strings.TrimSpace(header.Get("User-Agent") + " " + userAgent)

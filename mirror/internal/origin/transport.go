@@ -163,10 +163,7 @@ func (c *Client) certificateFiles(host string) (cas []string, pairs []keyPair) {
 		cas = append(cas, r.CA)
 	}
 	if r.Cert != "" {
-		pairs = append(pairs, keyPair{r.Cert, r.Cert})
-		if r.Key != "" {
-			pairs[0].key = r.Key
-		}
+		pairs = append(pairs, keyPair{r.Cert, cmp.Or(r.Key, r.Cert)})
 	}
 	if r.upstream != nil {
 		host = r.upstream.Host

@@ -1,7 +1,6 @@
 package registry
 
 import (
-	"context"
 	"errors"
 	"net/http"
 	"net/url"
@@ -20,11 +19,7 @@ func (p *pull) serveList(path string) error {
 	q := origin.Request{Method: p.r.Method, URL: p.url(path), Header: p.accepting(p.r.Header), Repository: access.Repository, Remote: access.Remote}
 	result, err := p.gate.Resolve(p.r.Context(), gate.Query{
 		Access: access, Key: responses.Key{Method: q.Method, URL: q.URL},
-		Fetch: func(ctx context.Context, c origin.Credential) (responses.Response, error) {
-			q := q
-			q.Credential = c
-			return p.gate.Send(ctx, q)
-		},
+		Fetch: p.gate.Sender(q),
 	})
 	if errors.Is(err, origin.ErrUncacheable) {
 		return p.relay(path)

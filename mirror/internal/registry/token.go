@@ -71,11 +71,7 @@ func (p *pull) asChallenge(err error) error {
 }
 
 func setChallenge(h http.Header, r *http.Request) {
-	scheme := "http"
-	if r.TLS != nil {
-		scheme = "https"
-	}
-	h.Set("Www-Authenticate", fmt.Sprintf(`Bearer realm=%q,service="tapestry"`, scheme+"://"+r.Host+tokenPath))
+	h.Set("Www-Authenticate", fmt.Sprintf(`Bearer realm=%q,service="tapestry"`, origin.MirrorURL(r)+tokenPath))
 }
 
 func challenge(w http.ResponseWriter, r *http.Request) {

@@ -123,7 +123,7 @@ func (u *request) remember(e representation) {
 		c.headers.Remove(u.name)
 	}
 	if d, err := blobs.ParseDigest(e.Digest); err == nil {
-		c.Gate.Grant(d, provenance.Grant{Origin: u.scope(), Scope: u.scope(), Principal: u.principal, Time: e.time})
+		u.grant(d, e)
 		if u.hasCredentials() && httpcache.Impersonal(e.Header) {
 			u.store(u.nameOf(publicRecord, u.anonymous, ""), e)
 		}
@@ -131,6 +131,11 @@ func (u *request) remember(e representation) {
 	if e.Status == 0 || e.Status >= http.StatusBadRequest {
 		c.Pinned.Remove(responses.Name{Digest: u.name})
 	}
+}
+
+// grant records that the principal has received the blob d as the body of e.
+func (u *request) grant(d blobs.Digest, e representation) {
+	u.cache.Gate.Grant(d, provenance.Grant{Origin: u.scope(), Scope: u.scope(), Principal: u.principal, Time: e.time})
 }
 
 // Expendable returns the name of a record whose loss gives nobody access, which is any success.

@@ -10,7 +10,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/httpcache"
-	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
 
@@ -133,7 +132,7 @@ func (u *request) serve(e representation, why basis) error {
 		b := cache.Blob{
 			Digest: d, Size: e.Size, OriginID: u.Target.Host,
 			Done: func() {
-				u.cache.Gate.Grant(d, provenance.Grant{Origin: u.scope(), Scope: u.scope(), Principal: u.principal, Time: e.time})
+				u.grant(d, e)
 			},
 			Wrong: func() { // The origin's validator is not strong, or a peer's record is false.
 				u.cache.Records.Remove(responses.Name{Digest: u.versionName(e)})
