@@ -163,6 +163,20 @@ func readLines[T report | plan](r io.Reader, limit int) iter.Seq[T] {
 	}
 }
 
+// writeLines encodes the values from c, until a write fails or ctx is done.
+func writeLines[T report | plan](ctx context.Context, out *json.Encoder, c <-chan T) {
+	for {
+		select {
+		case v := <-c:
+			if out.Encode(v) != nil {
+				return
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
 // replace puts v into a channel of capacity 1, in place of an unread value. Calls must not overlap.
 func replace[T report | plan](c chan T, v T) {
 	select {

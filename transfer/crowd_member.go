@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"io"
 	"math"
 	"slices"
 	"time"
@@ -79,7 +78,11 @@ func (r *run) joinCrowd() {
 			return
 		}
 		context.AfterFunc(ctx, func() { stream.Reset() })
-		r.jobs.Go(func() { m.send(ctx, stream, first) })
+		r.jobs.Go(func() {
+			if out := json.NewEncoder(stream); out.Encode(first) == nil {
+				writeLines(ctx, out, m.reports)
+			}
+		})
 		for p := range readLines[plan](stream, (maxUpstream+1)*maxReport) {
 			p.Upstream = p.Upstream[:min(len(p.Upstream), maxUpstream)]
 			replace(m.plans, p)
@@ -105,17 +108,6 @@ func (r *run) trackerAmong(candidates []*server) *server {
 		near = earlier
 	}
 	return slices.MinFunc(near, func(a, b *server) int { return cmp.Compare(a.Peer.ID, b.Peer.ID) })
-}
-
-// send writes reports until ctx is done. It ignores errors, because the reader gets them too.
-func (m *membership) send(ctx context.Context, w io.Writer, next report) {
-	for out := json.NewEncoder(w); out.Encode(next) == nil; {
-		select {
-		case next = <-m.reports:
-		case <-ctx.Done():
-			return
-		}
-	}
 }
 
 // awaitsPlan takes the tracker's latest plan, and reports whether to wait for the first one.

@@ -59,7 +59,7 @@ func (t *tracker) serve(ctx context.Context, g tapestry.GUID, from peer.ID, conn
 		plans := m.plans
 		writer.Go(func() {
 			defer cancel()
-			sendPlans(ctx, conn, plans)
+			writeLines(ctx, json.NewEncoder(deadlineWriter{conn}), plans)
 		})
 	}
 	if m != nil {
@@ -114,18 +114,5 @@ func (t *tracker) update(g tapestry.GUID, f func(*chain)) {
 	f(t.chains[g])
 	if t.chains[g].ended() {
 		delete(t.chains, g)
-	}
-}
-
-func sendPlans(ctx context.Context, conn Conn, plans <-chan plan) {
-	for out := json.NewEncoder(deadlineWriter{conn}); ; {
-		select {
-		case p := <-plans:
-			if out.Encode(p) != nil {
-				return
-			}
-		case <-ctx.Done():
-			return
-		}
 	}
 }

@@ -237,7 +237,7 @@ func (r *forwardRun) fetch(l *link, i int) (*chunk, error) {
 	if err := l.send(r.request(i)); err != nil {
 		return nil, err
 	}
-	c, err := receive(l.in, r.request(i), l.received)
+	c, err := receiveWith(l.in, r.request(i), nil, func(_ *chunk, from, to int) { l.received(to - from) })
 	if err == nil {
 		c.hash()
 	}

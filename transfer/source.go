@@ -185,15 +185,6 @@ func (s *server) arrived(t *task, c *chunk, from, to int) {
 	}
 }
 
-// receive reads a chunk. received may be nil.
-func receive(in *bufio.Reader, q request, received func(int)) (*chunk, error) {
-	return receiveWith(in, q, nil, func(_ *chunk, from, to int) {
-		if received != nil {
-			received(to - from)
-		}
-	})
-}
-
 // receiveWith reads a chunk, and calls arrived for each range that it receives. buf has the bytes
 // that q omits, or is nil.
 func receiveWith(in *bufio.Reader, q request, buf []byte, arrived func(c *chunk, from, to int)) (*chunk, error) {
