@@ -140,7 +140,7 @@ func (b *batches) parse(r *http.Request) (lookups []lookup, err error) {
 	}
 	opts, err := locateOptions(r.URL.Query())
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errRequest, err)
+		return nil, badRequest(err)
 	}
 	names, err := b.namingIn(r.URL.Query(), q.App)
 	if err != nil {

@@ -222,9 +222,5 @@ func networkOf(hostPort string) netip.Prefix {
 	if addr.Is4() || addr.IsLoopback() {
 		bits = addr.BitLen()
 	}
-	p, err := addr.WithZone("").Prefix(bits)
-	if err != nil {
-		return netip.Prefix{}
-	}
-	return p
+	return netip.PrefixFrom(addr, bits).Masked()
 }

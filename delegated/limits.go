@@ -28,7 +28,7 @@ func readJSON[Q any](r *http.Request, q *Q, width int, strict bool) error {
 	if _, readErr := io.Copy(io.Discard, r.Body); readErr != nil {
 		err = readErr
 	}
-	return fmt.Errorf("%w: %w", errRequest, err)
+	return badRequest(err)
 }
 
 // withURLLimits rejects the identifiers and filters that would be expensive for boxo's server.

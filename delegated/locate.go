@@ -42,7 +42,7 @@ func (o *objects) parseLookup(r *http.Request) (q lookup, err error) {
 		q.opts, err = locateOptions(query)
 	}
 	if err != nil {
-		return q, fmt.Errorf("%w: %w", errRequest, err)
+		return q, badRequest(err)
 	}
 	return q, nil
 }
@@ -128,13 +128,10 @@ func locateOptions(query url.Values) (opts []tapestry.LocateOption, err error) {
 		}
 		opts = append(opts, tapestry.Within(rtt))
 	}
-	zone, local := query.Get("zone"), false
-	if text := query.Get("local"); text != "" {
-		if local, err = strconv.ParseBool(text); err != nil {
-			return nil, fmt.Errorf("local: %q: want true or false", text)
-		}
-	}
-	switch {
+	local, err := boolIn(query, "local")
+	switch zone := query.Get("zone"); {
+	case err != nil:
+		return nil, err
 	case local:
 		opts = append(opts, tapestry.LocalOnly(zone))
 	case zone != "":

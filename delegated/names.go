@@ -9,7 +9,6 @@ import (
 	"iter"
 	"net/url"
 	"regexp"
-	"strconv"
 	"strings"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -32,10 +31,8 @@ type naming struct {
 // namingOf parses the query parameter paths=true.
 func namingOf(query url.Values, hashes func(string) (tapestry.GUID, error)) (n naming, err error) {
 	n.hashes = hashes
-	if text := query.Get("paths"); text != "" {
-		if n.onlyPaths, err = strconv.ParseBool(text); err != nil {
-			return n, fmt.Errorf("%w: paths: %q: want true or false", errRequest, text)
-		}
+	if n.onlyPaths, err = boolIn(query, "paths"); err != nil {
+		return n, badRequest(err)
 	}
 	return n, nil
 }

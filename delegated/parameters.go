@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -72,3 +73,16 @@ func appIn(query url.Values, inBody tapestry.AppID) (tapestry.AppID, error) {
 	}
 	return cmp.Or(inBody, app), nil
 }
+
+// boolIn returns the value of a boolean query parameter, which is false by default.
+func boolIn(query url.Values, name string) (bool, error) {
+	text := query.Get(name)
+	value, err := strconv.ParseBool(cmp.Or(text, "false"))
+	if err != nil {
+		return false, fmt.Errorf("%s: %q: want true or false", name, text)
+	}
+	return value, nil
+}
+
+// badRequest marks err as the client's mistake.
+func badRequest(err error) error { return fmt.Errorf("%w: %w", errRequest, err) }

@@ -131,7 +131,7 @@ func (o *objects) servePath(find func(context.Context, lookup, time.Duration) (t
 		}
 		path, err := stores.ParsePath(r.PathValue("path"))
 		if err != nil {
-			writeError(w, fmt.Errorf("%w: %w", errRequest, err))
+			writeError(w, badRequest(err))
 			return
 		}
 		q := lookup{object: object{string(path), path.GUID()}, app: tapestry.AppID(r.PathValue("app"))}
@@ -139,7 +139,7 @@ func (o *objects) servePath(find func(context.Context, lookup, time.Duration) (t
 		request, _ := r.Context().Value(pathRequestKey{}).(pathRequest)
 		q.opts, err = locateOptions(url.Values{"within": {request.within}})
 		if err != nil {
-			writeError(w, fmt.Errorf("%w: %w", errRequest, err))
+			writeError(w, badRequest(err))
 			return
 		}
 		store, err := find(r.Context(), q, pathTimeout)

@@ -166,7 +166,7 @@ var errNoBody = errors.New("the request has no body; to withdraw all objects, se
 
 func (s *storeAPI) replace(w http.ResponseWriter, r *http.Request, name string) (any, error) {
 	if r.ContentLength == 0 && r.Header.Get("Content-Length") == "" {
-		return nil, fmt.Errorf("%w: %w", errRequest, errNoBody)
+		return nil, badRequest(errNoBody)
 	}
 	select {
 	case s.replacements <- struct{}{}:

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strconv"
 	"sync"
 	"time"
 
@@ -138,14 +137,11 @@ func (l *lineWriter) finish() {
 
 // parseWatch is parseLookup with the further parameter of a watch.
 func (s *watches) parseWatch(r *http.Request) (q lookup, incomplete bool, err error) {
-	q, err = s.parseLookup(r)
-	text := r.URL.Query().Get("incomplete")
-	if err != nil || text == "" {
+	if q, err = s.parseLookup(r); err != nil {
 		return q, false, err
 	}
-	incomplete, err = strconv.ParseBool(text)
-	if err != nil {
-		return q, false, fmt.Errorf("%w: incomplete: %q: want true or false", errRequest, text)
+	if incomplete, err = boolIn(r.URL.Query(), "incomplete"); err != nil {
+		return q, false, badRequest(err)
 	}
 	if incomplete {
 		q.opts = append(q.opts, tapestry.ReportIncomplete())
