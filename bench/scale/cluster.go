@@ -75,7 +75,7 @@ func runCluster(ctx context.Context, cfg config, scenario func(*cluster, context
 }
 
 // grow adds daemons, one after another, until there are count of them.
-func (c *cluster) grow(ctx context.Context, binary string, count int) error {
+func (c *cluster) grow(ctx context.Context, count int) error {
 	for i := len(c.daemons); i < count; i++ {
 		key, err := crypto.MarshalPrivateKey(p2ptest.Key(c.seed, i))
 		if err != nil {
@@ -95,7 +95,7 @@ func (c *cluster) grow(ctx context.Context, binary string, count int) error {
 			}
 			flags = append(api, flags...)
 		}
-		d, err := startDaemon(binary, dir, i, flags)
+		d, err := startDaemon(c.binary, dir, i, flags)
 		if err != nil {
 			return err
 		}

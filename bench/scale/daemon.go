@@ -120,6 +120,10 @@ func (d *daemon) call(ctx context.Context, method, request string) (int, []byte,
 	return resp.StatusCode, body, err
 }
 
+func (d *daemon) locate(ctx context.Context, guid string) (int, []byte, error) {
+	return d.call(ctx, "locate", fmt.Sprintf(`{"guid":%q,"app":%q}`, guid, app))
+}
+
 func (d *daemon) status(ctx context.Context) (status, error) {
 	code, body, err := d.call(ctx, "status", "{}")
 	if err != nil {

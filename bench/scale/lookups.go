@@ -56,7 +56,7 @@ func (c *cluster) lookUp(ctx context.Context, at *daemon, t *tally) {
 	index := rand.N(c.published.Load())
 	guid := c.guid(int(index))
 	began := time.Now()
-	code, body, err := at.call(ctx, "locate", fmt.Sprintf(`{"guid":%q,"app":%q}`, guid, app))
+	code, body, err := at.locate(ctx, guid)
 	if !at.up.Load() || !origin.up.Load() || index >= c.published.Load() {
 		return
 	}

@@ -24,7 +24,7 @@ var phases = map[string]func(*cluster, context.Context) error{
 }
 
 func (c *cluster) benchmark(ctx context.Context) error {
-	if err := c.startOverlay(ctx, c.binary); err != nil {
+	if err := c.startOverlay(ctx); err != nil {
 		return err
 	}
 	c.begin("publish")
@@ -49,8 +49,8 @@ func (c *cluster) benchmark(ctx context.Context) error {
 }
 
 // startOverlay starts the members, and estimates their idle rates for the first call of settle.
-func (c *cluster) startOverlay(ctx context.Context, binary string) error {
-	if err := c.grow(ctx, binary, c.members); err != nil {
+func (c *cluster) startOverlay(ctx context.Context) error {
+	if err := c.grow(ctx, c.members); err != nil {
 		return err
 	}
 	if err := sleep(ctx, c.quiet); err != nil {
@@ -162,7 +162,7 @@ func (c *cluster) restartServer(ctx context.Context, sig syscall.Signal) error {
 func (c *cluster) join(ctx context.Context) error {
 	index := len(c.daemons)
 	began := c.usage()
-	if err := c.grow(ctx, c.binary, index+1); err != nil {
+	if err := c.grow(ctx, index+1); err != nil {
 		return err
 	}
 	return c.measureShare(ctx, began, index, 1)

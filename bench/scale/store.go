@@ -29,7 +29,7 @@ func (c *cluster) serverFlags() ([]string, error) {
 
 // storeBenchmark has a content store announce the objects through the server.
 func (c *cluster) storeBenchmark(ctx context.Context) error {
-	if err := c.startOverlay(ctx, c.binary); err != nil {
+	if err := c.startOverlay(ctx); err != nil {
 		return err
 	}
 	stop, err := startStore()
@@ -142,7 +142,7 @@ func (c *cluster) awaitLookup(ctx context.Context, index, want int) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	for {
-		code, body, err := c.daemons[server+1].call(ctx, "locate", fmt.Sprintf(`{"guid":%q,"app":%q}`, c.guid(index), app))
+		code, body, err := c.daemons[server+1].locate(ctx, c.guid(index))
 		if err != nil || code == want {
 			return err
 		}

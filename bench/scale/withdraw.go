@@ -50,7 +50,7 @@ func (c *cluster) checkWithdrawn(ctx context.Context, count int) error {
 	for _, d := range c.daemons {
 		for range c.sample {
 			guid := c.guid(firstObjects + rand.N(count))
-			code, body, err := d.call(ctx, "locate", fmt.Sprintf(`{"guid":%q,"app":%q}`, guid, app))
+			code, body, err := d.locate(ctx, guid)
 			if err != nil {
 				return err
 			}
