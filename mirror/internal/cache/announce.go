@@ -115,18 +115,16 @@ func (a *announcer) tryAnnounce(d Digest) (err error) {
 func (a *announcer) awaitJoin() bool { return a.node.WaitReady(a.group.Context()) == nil }
 
 // announceAll announces what is on disk, and withdraws what is no longer there. records lists
-// the records on disk, and may be nil.
+// the records on disk.
 func (a *announcer) announceAll(records func() []Digest) {
 	_, _, err := a.local.shared.scan() // clients need these files even if the node cannot join
 	if !a.awaitJoin() {
 		return
 	}
 	all := a.local.digests()
-	if records != nil {
-		for _, d := range records() {
-			a.records.Store(d, struct{}{})
-			all = append(all, d)
-		}
+	for _, d := range records() {
+		a.records.Store(d, struct{}{})
+		all = append(all, d)
 	}
 	all = slices.DeleteFunc(all, func(d Digest) bool { return !a.offered(d) })
 	here := map[tapestry.GUID]bool{}

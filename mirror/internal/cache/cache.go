@@ -12,6 +12,7 @@ import (
 	"errors"
 	"io"
 	"path/filepath"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
@@ -98,23 +99,10 @@ type Member struct {
 type Counter interface{ Add(float64) }
 
 // Meter counts the bytes received from origins, from peers in this zone and from other peers, and
-// those served to clients. Any field may be nil.
+// those served to clients. All fields are required.
 type Meter struct{ Origin, Zone, Elsewhere, Served Counter }
 
-type noCounter struct{}
-
-// Add implements Counter.
-func (noCounter) Add(float64) {}
-
-// orNoCounter returns c, or a counter that does nothing if c is nil.
-func orNoCounter(c Counter) Counter {
-	if c == nil {
-		return noCounter{}
-	}
-	return c
-}
-
-// Config configures a Cache. The functions may be nil. They are called concurrently, possibly
+// Config configures a Cache. The functions are required. They are called concurrently, possibly
 // before Open returns, and without any lock held.
 type Config struct {
 	Node *tapestry.Node
@@ -161,7 +149,7 @@ type Cache struct {
 
 // Open opens the cache in cfg.Dir and announces its blobs in the background.
 func Open(cfg Config) (*Cache, error) {
-	c := &Cache{served: servedCounter{orNoCounter(cfg.Meter.Served)}}
+	c := &Cache{served: servedCounter{cfg.Meter.Served}}
 	var err error
 	c.store, err = blobs.Open(cfg.Dir, cfg.MaxBytes, func(evicted []Digest) { c.announcer.withdraw(evicted) })
 	if err != nil {
@@ -184,7 +172,7 @@ func (c *Cache) connectParts(cfg Config) {
 	c.verifier = newVerifier(c.local, c.group, c.announcer.withdraw)
 	c.duplicates = &duplicates{local: c.local, verifier: c.verifier, announcer: c.announcer}
 	c.peers = newPeerClient(cfg, c.group)
-	c.origins = newOriginClient(cfg.Limits, cfg.Meter.Origin)
+	c.origins = &originClient{limits: cfg.Limits, received: cfg.Meter.Origin, times: lru.MustNew[string, time.Duration](maxOrigins)}
 	c.segmenter = &segmenter{dir: filepath.Join(cfg.Dir, segmentsDir), store: c.store, origins: c.origins, group: c.group}
 	c.proxy = &proxy{origins: c.origins, served: c.served}
 	chains := new(chains)
@@ -208,10 +196,7 @@ func (c *Cache) connectParts(cfg Config) {
 }
 
 // Close stops all downloads. They resume when they are requested after the next Open.
-func (c *Cache) Close() error {
-	c.group.Stop()
-	return nil
-}
+func (c *Cache) Close() { c.group.Stop() }
 
 // Bytes returns the disk space in use, including that of unfinished downloads.
 func (c *Cache) Bytes() int64 { return c.store.Bytes() }

@@ -21,13 +21,6 @@ type originClient struct {
 	times lru.Cache[string, time.Duration] // per MiB of the last download, by OriginID
 }
 
-func newOriginClient(limits *transfer.Limits, received Counter) *originClient {
-	return &originClient{
-		limits: limits, received: orNoCounter(received),
-		times: lru.MustNew[string, time.Duration](maxOrigins),
-	}
-}
-
 // open opens a range of a blob at its origin, and meters what is read.
 func (c *originClient) open(ctx context.Context, b Blob, want span) (io.ReadCloser, int64, error) {
 	if b.Origin == nil {

@@ -52,7 +52,7 @@ type peerClient struct {
 func newPeerClient(cfg Config, group *job.Group) *peerClient {
 	return &peerClient{
 		node: cfg.Node, host: cfg.Host, app: cfg.App, zone: cfg.Zone, limits: cfg.Limits, group: group,
-		fromZone: orNoCounter(cfg.Meter.Zone), fromElsewhere: orNoCounter(cfg.Meter.Elsewhere),
+		fromZone: cfg.Meter.Zone, fromElsewhere: cfg.Meter.Elsewhere,
 		locations: lru.MustNew[peer.ID, location](maxLocations), stalled: lru.NewTTLMap[peer.ID, peerCall](maxLocations, stallPenalty),
 		recovered: lru.NewTTLMap[peer.ID, struct{}](maxLocations, stallPenalty),
 	}

@@ -36,7 +36,7 @@ type peerServer struct {
 	verifier *verifier
 	chains   *chains
 	limits   *transfer.Limits
-	records  func(kind string, d Digest) ([]byte, bool) // Config.Records; may be nil
+	records  func(kind string, d Digest) ([]byte, bool) // Config.Records
 	ctx      context.Context                            // ends when the cache is closed
 }
 

@@ -66,10 +66,9 @@ func (c *peerClient) readRecord(ctx context.Context, p peer.AddrInfo, d Digest, 
 func (s *session) sendRecord(kind string, d Digest) error {
 	var record []byte
 	var ok bool
-	switch {
-	case kind == progressKind:
+	if kind == progressKind {
 		record, ok = s.server.progressRecord(d)
-	case s.server.records != nil:
+	} else {
 		record, ok = s.server.records(kind, d)
 	}
 	if !ok {

@@ -23,7 +23,6 @@ package gate
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"math"
 	"path"
 	"path/filepath"
@@ -204,9 +203,9 @@ func (g *Gate) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), lastSaveTimeout)
 	defer cancel()
 	g.saveRefusals(ctx)
-	err := g.Cache.Close()
+	g.Cache.Close()
 	g.Origin.Close()
-	return errors.Join(err, g.Ledger.Close())
+	return g.Ledger.Close()
 }
 
 // stored reports whether the cache has a blob. Until the cache is open, it may have any.

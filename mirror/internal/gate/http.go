@@ -93,9 +93,7 @@ func (g *Gate) Relay(w http.ResponseWriter, r *http.Request, a Access, q origin.
 	}
 	defer resp.Body.Close()
 	CopyHeader(w.Header(), resp.Header)
-	if adjust != nil {
-		adjust(w.Header(), resp.Header)
-	}
+	adjust(w.Header(), resp.Header)
 	w.WriteHeader(resp.StatusCode)
 	n, err := io.Copy(w, resp.Body)
 	g.cfg.Cache.Meter.Origin.Add(float64(n))
