@@ -198,23 +198,17 @@ func (l *Download) Size(ctx context.Context) (int64, error) {
 }
 
 // await waits until ready returns true, the download ends, or ctx is done.
-func (l *Download) await(ctx context.Context, ready func() bool) error {
-	for {
+func (l *Download) await(ctx context.Context, ready func() bool) (err error) {
+	over := func() bool {
 		l.mu.Lock()
-		ok, ended, err, changed := ready(), l.ended, l.err, l.changed.Next()
-		l.mu.Unlock()
-		switch {
-		case err != nil:
-			return err
-		case ok || ended:
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
+		defer l.mu.Unlock()
+		err = l.err
+		return ready() || l.ended || err != nil
 	}
+	if !l.changed.Await(ctx, over) {
+		return context.Cause(ctx)
+	}
+	return err
 }
 
 // open returns a reader that follows the download.

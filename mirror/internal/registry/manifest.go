@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"maps"
 	"net/http"
 	"regexp"
 	"slices"
@@ -73,9 +74,7 @@ func (m manifest) parts() map[blobs.Digest]int64 {
 // Parts returns the digests of what a client pulls along with a manifest.
 func Parts(data []byte) (all []blobs.Digest) {
 	if m, ok := parseManifest(data); ok {
-		for d := range m.parts() {
-			all = append(all, d)
-		}
+		all = slices.Collect(maps.Keys(m.parts()))
 	}
 	return all
 }
