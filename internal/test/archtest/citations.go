@@ -70,7 +70,7 @@ func (p *pass) textCitations(sections map[string]map[string]bool, text *Text) {
 			if strings.Contains(m[1], ":") {
 				continue
 			}
-			if _, err := os.Stat(filepath.Join(p.Dir, filepath.FromSlash(to))); err != nil {
+			if _, err := os.Stat(filepath.Join(p.Dir, to)); err != nil {
 				p.reportLine(text.Path, i+1, "links to "+m[1]+", which does not exist")
 			}
 		}

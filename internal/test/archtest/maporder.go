@@ -21,7 +21,7 @@ func mapOrder(p *pass) {
 		if !d.Package.Pure() {
 			continue
 		}
-		name := filepath.Join(p.Dir, filepath.FromSlash(f.Path))
+		name := filepath.Join(p.Dir, f.Path)
 		files[name] = f
 		patterns = append(patterns, "./"+d.Path)
 	}

@@ -24,10 +24,7 @@ var forbiddenNames = map[string][]string{
 }
 
 // seededRandNames lists the names in math/rand/v2 that do not use the global generator.
-var seededRandNames = map[string]bool{
-	"Rand": true, "Source": true, "PCG": true, "ChaCha8": true, "Zipf": true,
-	"New": true, "NewPCG": true, "NewChaCha8": true, "NewZipf": true,
-}
+var seededRandNames = []string{"Rand", "Source", "PCG", "ChaCha8", "Zipf", "New", "NewPCG", "NewChaCha8", "NewZipf"}
 
 // purity checks that the core uses no goroutines, channels, select, locks, contexts, wall clock,
 // global randomness, sockets, files or libp2p.
@@ -75,7 +72,7 @@ func impure(names map[string]string, n ast.Node) string {
 }
 
 func impureName(imported, name string) string {
-	if slices.Contains(forbiddenNames[imported], name) || (imported == "math/rand/v2" && !seededRandNames[name]) {
+	if slices.Contains(forbiddenNames[imported], name) || (imported == "math/rand/v2" && !slices.Contains(seededRandNames, name)) {
 		return imported + "." + name
 	}
 	return ""

@@ -71,19 +71,15 @@ func Load(dir string) (*Tree, error) {
 		return nil, fmt.Errorf("%s: go.mod has no module directive", dir)
 	}
 	t := &Tree{Dir: dir, Module: string(module[1]), fset: token.NewFileSet()}
-	err = filepath.WalkDir(dir, t.visit)
+	err = fs.WalkDir(os.DirFS(dir), ".", t.visit)
 	return t, err
 }
 
-func (t *Tree) visit(name string, d fs.DirEntry, err error) error {
+func (t *Tree) visit(rel string, d fs.DirEntry, err error) error {
 	if err != nil {
 		return err
 	}
-	rel, err := filepath.Rel(t.Dir, name)
-	if err != nil {
-		return err
-	}
-	rel = filepath.ToSlash(rel)
+	name := filepath.Join(t.Dir, rel)
 	switch {
 	case d.IsDir():
 		if d.Name() == ".git" || d.Name() == "testdata" {

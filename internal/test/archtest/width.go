@@ -17,7 +17,7 @@ func width(p *pass) {
 		if f.Generated {
 			continue
 		}
-		source, err := os.ReadFile(filepath.Join(p.Dir, filepath.FromSlash(f.Path)))
+		source, err := os.ReadFile(filepath.Join(p.Dir, f.Path))
 		if err != nil {
 			continue // unlikely, because Load has just parsed the file
 		}
