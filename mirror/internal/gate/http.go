@@ -70,8 +70,8 @@ func (g *Gate) Fail(w http.ResponseWriter, r *http.Request, host string, err err
 }
 
 // Relay passes a request that the mirror cannot cache to the origin, and streams the response. It
-// calls adjust, unless that is nil, with the headers for the client and those of the origin. It
-// returns an error only if it has written nothing.
+// calls adjust with the headers for the client and those of the origin. It returns an error only if
+// it has written nothing.
 func (g *Gate) Relay(w http.ResponseWriter, r *http.Request, a Access, q origin.Request, adjust func(to, from http.Header)) error {
 	if q.Header = q.Header.Clone(); q.Header == nil {
 		q.Header = http.Header{}
