@@ -321,7 +321,7 @@ func (h *history) release(f *file) {
 		all = append(all, q)
 	}
 	h.origins.update(func() { clear(h.origins.sent) })
-	correct := len(h.outcome.Times)
+	correct, began := len(h.outcome.Times), time.Now()
 	if h.rng.IntN(2) == 0 {
 		h.send("request", all...)
 	} else {
@@ -330,7 +330,7 @@ func (h *history) release(f *file) {
 			wait(time.Second)
 		}
 	}
-	h.checkCopies(first, len(h.outcome.Times)-correct == len(all))
+	h.checkCopies(first, time.Since(began), len(h.outcome.Times)-correct == len(all))
 }
 
 // outage sends a request, and repeats it beside another while the origins are down.

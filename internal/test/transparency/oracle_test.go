@@ -17,7 +17,7 @@ import (
 //     What succeeds directly does not time out.
 //  2. No server sees a credential that the client would not have sent it directly.
 //  3. What has succeeded also succeeds in an outage, as far as docs/guides/packages.md promises.
-//  4. A file that is not personal leaves the origin once.
+//  4. A file that is not personal leaves the origin once, or once per lifetime if it has no validator.
 //  5. Nothing is clearly slower, or takes more copies, than with a release (releases_test.go).
 //  6. Clients that the origin refuses do not wait for each other.
 
@@ -214,7 +214,7 @@ func (h *history) checkRefusals(all []request, results []result, requests time.D
 }
 
 // checkCopies applies requirement 4 to a rollout.
-func (h *history) checkCopies(q request, allServed bool) {
+func (h *history) checkCopies(q request, took time.Duration, allServed bool) {
 	f := q.file
 	var copies float64
 	h.origins.update(func() { copies = float64(h.origins.sent[f.Path]) / float64(max(f.Size, 1)) })
@@ -228,7 +228,11 @@ func (h *history) checkCopies(q request, allServed bool) {
 	reusable := f.Validator != "none" || (f.says("max-age=30") && f.Host == public && f.Redirect == "")
 	inTime := f.FirstByte < time.Second && f.Transfer <= time.Second && len(h.mirrors) == hosts
 	inTime = inTime && h.peers != "slow" // A host turns to an origin that is much faster than its peer.
-	if isStored(f) && reusable && inTime && f.Size >= 3000 && copies > 1.5 {
+	maxCopies := 1.5
+	if f.Validator == "none" { // Slow readers can make a rollout outlast the file's lifetime.
+		maxCopies += float64(took / lifetime)
+	}
+	if isStored(f) && reusable && inTime && f.Size >= 3000 && copies > maxCopies {
 		h.violate(4, "%v: the origin has sent %.1f copies", q, copies)
 	}
 }
