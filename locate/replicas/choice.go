@@ -83,7 +83,7 @@ func (c *choice) findNearest(limit int) {
 	for i := range c.all {
 		e := &c.all[i]
 		hasRoom := limit == 0 || (e.inFlight < limit && !e.backsOff)
-		if e.avoided == "" && hasRoom && (len(c.best) == 0 || c.asNear(e.State, c.best[0].State)) {
+		if e.avoided == "" && hasRoom && (len(c.best) == 0 || c.asNear(e.State, c.best[0].State) || e.relieves(c.best[0])) {
 			c.best = append(c.best, e)
 		}
 	}

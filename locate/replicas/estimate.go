@@ -168,6 +168,14 @@ func (e *estimate) losesMoreThan(other *estimate) bool {
 	return !isEquallyLikely(loss, other.loss)
 }
 
+// relieves reports whether e is slightly farther than best, by less than the call would wait there
+// if best served one call at a time. A burst has ended before its first call is overdue, so it must
+// spread without that evidence.
+func (e *estimate) relieves(best *estimate) bool {
+	wait := time.Duration(best.inFlight)*best.service.fastest - best.Latency
+	return e.Match == best.Match && e.Latency <= min(best.Latency+wait, EstimateLimit(best.Latency))
+}
+
 // isOutrunBy reports whether the call would take clearly less time at other. The distances have
 // already decided their rank, so being nearer is no advantage here. A replica of a better zone is
 // outrun only because of its load.

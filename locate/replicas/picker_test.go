@@ -129,6 +129,36 @@ func TestNearMargins(t *testing.T) {
 	}
 }
 
+func TestBurstSpreadsToSlightlyFartherReplicas(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct {
+		near, far, service time.Duration
+		spreads            bool
+	}{
+		{20 * ms, 28 * ms, 50 * ms, true},
+		{100 * ms, 120 * ms, 50 * ms, true},
+		{100 * ms, 151 * ms, 50 * ms, true},
+		{100 * ms, 152 * ms, 50 * ms, false},
+		{110 * ms, 141 * ms, ms, false}, // These calls are in flight only because of the distance.
+	} {
+		p, now, rng := newWeighted(100, 100), time.Unix(1e9, 0), rand.New(rand.NewPCG(1, 0))
+		near, far := p.Replicas[0], p.Replicas[1]
+		near.Latency, far.Latency = c.near, c.far
+		for range 10 {
+			near.own.times.add(now, c.near+c.service, c.near)
+			far.own.times.add(now, c.far+c.service, c.far)
+		}
+		for i := range 40 {
+			if r, _ := p.Pick(Call{Now: now}, rng, anyModel); i == 0 && r != near {
+				t.Errorf("%+v: a single call goes to the farther replica", c)
+			}
+		}
+		if want := map[bool]int{true: 20}[c.spreads]; far.InFlight() < want-1 || far.InFlight() > want {
+			t.Errorf("%+v: the farther replica has %d of 40 calls, want %d", c, far.InFlight(), want)
+		}
+	}
+}
+
 // newWeighted returns a picker whose replicas are equally near.
 func newWeighted(weights ...int) *Picker[*model] {
 	p := &Picker[*model]{Policy: Default}
