@@ -11,11 +11,19 @@ package main
 
 import (
 	"os"
+	"runtime"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/health"
 )
 
+// The main thread does no work. Linux delivers signals to it by preference, and SIGTERM would stay
+// pending while it waits for a hung mount.
+func init() { runtime.LockOSThread() }
+
 func main() {
 	health.OmitGoAdvice()
-	os.Exit(run(hideTokens(os.Args[1:])))
+	args := hideTokens(os.Args[1:])
+	status := make(chan int)
+	go func() { status <- run(args) }()
+	os.Exit(<-status)
 }
