@@ -13,7 +13,7 @@ func hideTokens(args []string) []string {
 	copies := []string{}
 	for _, arg := range args {
 		copies = append(copies, strings.Clone(arg))
-		if _, err := token.Parse(arg); err != token.ErrNotToken {
+		if _, err := token.Parse(arg); err == nil || token.Redact(arg) != arg {
 			copy(unsafe.Slice(unsafe.StringData(arg), len(arg)), strings.Repeat("x", len(arg)))
 		}
 	}
