@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io/fs"
 	"os"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -83,8 +84,8 @@ func (s *Screen) isCredential(name string, info fs.FileInfo) bool {
 
 func isEnvFile(p string) bool {
 	_, name := split(p)
-	if suffix, ok := strings.CutPrefix(name, ".env."); ok {
-		return !slices.Contains([]string{"example", "sample", "template", "dist"}, suffix)
+	if strings.HasPrefix(name, ".env.") {
+		return !slices.Contains([]string{".example", ".sample", ".template", ".dist"}, path.Ext(name))
 	}
 	return name == ".env" || name == "tapestry.env"
 }
