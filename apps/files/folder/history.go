@@ -69,12 +69,13 @@ func (h history) recurrence(entries []*Entry) (files, recurring int) {
 
 // sharesAny reports whether a non-empty file of h recurs in entries, or a link or non-empty file of
 // entries takes the place of something in h. Directories, empty files and boilerplate prove no
-// relation, and a hidden file does only with the same path and content.
+// relation, and a hidden file does only with the same path and content, unless h has no others.
 func (h history) sharesAny(entries []*Entry) bool {
+	hasVisible := slices.ContainsFunc(h, func(e Entry) bool { return e.hasData() && !isHidden(e.Path) })
 	entries = slices.DeleteFunc(slices.Clone(entries), func(e *Entry) bool {
 		former, _ := h.at(e.Path)
 		isUnchanged := e.hasData() && slices.ContainsFunc(former, func(f Entry) bool { return f.SHA256 == e.SHA256 })
-		return isBoilerplate(e.Path) || (isHidden(e.Path) && !isUnchanged)
+		return isBoilerplate(e.Path) || (hasVisible && isHidden(e.Path) && !isUnchanged)
 	})
 	wasFile := func(p string) bool {
 		former, _ := h.at(p)

@@ -141,6 +141,13 @@ func TestRandomFoldersInOneDirectory(t *testing.T) {
 	}
 }
 
+func TestUpdateOfOnlyHiddenFilesIsRelatedByPath(t *testing.T) {
+	r := newReplica(t, build(t, ".bashrc", "1", ".config/app.yml", "2", ".inputrc", "3"))
+	next := build(t, ".bashrc", "4", ".config/app.yml", "5")
+	r.get(next)
+	wantTree(t, r.dir, dump(t, next))
+}
+
 func TestUpdateToUnrelatedVersionNeedsDelete(t *testing.T) {
 	photos := []string{"d/1", "one", "d/2", "two", ".keep", "", ".DS_Store", "a", ".git/HEAD", "b", "d/Thumbs.db", "c", "Desktop.ini", "d"}
 	gitFiles := []string{".gitignore", "e", ".git/objects/info/packs", "f", ".git/objects/e6/9de29bb2d1d6434b8b29ae775ad8c2e48c5391", "g"}
