@@ -22,12 +22,10 @@ import (
 )
 
 const (
-	// hintsApp is the application of the streams that carry hints (docs/protocol/folders.md).
+	// hintsApp is the application of the streams and messages that carry hints (docs/protocol/folders.md).
 	hintsApp tapestry.AppID = "folder/hints"
 	// wantTimes is the flag of a request for modification times.
 	wantTimes = 1
-	// wantFile is the flag of a request for the mode of a single file.
-	wantFile = 2
 	// hintSilence is how long a server of hints may be silent.
 	hintSilence = 15 * time.Second
 	// hintIdle is how long a client may neither send nor read.
@@ -37,9 +35,12 @@ const (
 // A hintServer sends the hints that the function returns.
 type hintServer func(context.Context, control.HintsRequest) control.Hints
 
-// Deliver implements tapestry.Handler. The protocol has no messages.
-func (hintServer) Deliver(context.Context, tapestry.Message) ([]byte, error) {
-	return nil, errors.New("this application uses only streams")
+// Deliver implements tapestry.Handler. It replies to the GUID of a file with its mode.
+func (lookup hintServer) Deliver(ctx context.Context, m tapestry.Message) ([]byte, error) {
+	if len(m.Payload) != len(tapestry.GUID{}) {
+		return nil, errors.New("the request is no GUID")
+	}
+	return lookup(ctx, control.HintsRequest{Folder: tapestry.GUID(m.Payload), File: true}).Modes, nil
 }
 
 // Stream implements tapestry.StreamHandler.
@@ -57,7 +58,7 @@ func (lookup hintServer) respond(ctx context.Context, g tapestry.GUID, client io
 	if _, err := io.ReadFull(client, flags[:]); err != nil {
 		return err
 	}
-	h := lookup(ctx, control.HintsRequest{Folder: g, File: flags[0]&wantFile != 0})
+	h := lookup(ctx, control.HintsRequest{Folder: g})
 	if flags[0]&wantTimes == 0 {
 		h.Times = nil
 	}
@@ -163,13 +164,13 @@ func (s *Service) hintServers(ctx context.Context, g tapestry.GUID) iter.Seq2[ta
 	}
 }
 
-// askHints is a hintClient. A server without a handler for hints counts as one that has none.
+// askHints is a hintClient. A server that refuses the request counts as one that has no hints.
 func (s *Service) askHints(ctx context.Context, q control.HintsRequest, server tapestry.Replica, received *atomic.Int64) (control.Hints, error) {
 	if server.ID == s.node.ID() {
 		return s.localHints(ctx, q), nil
 	}
 	h, err := s.askRemote(ctx, q, server, received)
-	if errors.Is(err, tapestry.ErrNoHandler) || errors.Is(err, errNoHandler) {
+	if errors.Is(err, tapestry.ErrNoHandler) || errors.Is(err, errNoHandler) || errors.As(err, new(tapestry.HandlerError)) {
 		return control.Hints{}, nil
 	}
 	return h, err
@@ -182,6 +183,13 @@ var errNoHandler = &network.StreamError{ErrorCode: 0x7a01, Remote: true}
 func (s *Service) askRemote(ctx context.Context, q control.HintsRequest, server tapestry.Replica, received *atomic.Int64) (control.Hints, error) {
 	opening, cancel := context.WithTimeout(ctx, hintSilence)
 	defer cancel()
+	if q.File { // A small file has come in a message too. A stream may need seconds to cross a NAT.
+		d, err := s.node.RouteToNode(opening, server.ID, hintsApp, q.Folder[:], tapestry.Exactly)
+		if err != nil || len(d.Reply) == 0 {
+			return control.Hints{}, err
+		}
+		return control.Hints{Modes: d.Reply}, folder.CheckHints(q.Paths, d.Reply, nil)
+	}
 	stream, err := s.node.OpenStreamTo(opening, server.Peer, q.Folder, hintsApp)
 	if err != nil {
 		return control.Hints{}, err
@@ -196,9 +204,6 @@ func requestHints(server io.ReadWriter, q control.HintsRequest) (h control.Hints
 	var flags byte
 	if q.Times {
 		flags = wantTimes
-	}
-	if q.File {
-		flags |= wantFile
 	}
 	if _, err := server.Write([]byte{flags}); err != nil {
 		return h, err

@@ -158,6 +158,8 @@ func (r *hintPoll) askInTurn(polling, searching context.Context, servers iter.Se
 					delay = min(2*delay, hintSilence)
 				}
 			}
+		case r.q.File: // A witness has the mode of another copy, which its umask may have narrowed.
+			return
 		case !r.history.Banned(string(server.Peer.ID)):
 			asking.Go(func() { r.answers <- r.askWitness(polling, server) })
 			r.asked++

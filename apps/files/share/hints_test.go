@@ -139,6 +139,26 @@ func TestHintsArePassedOn(t *testing.T) {
 	}
 }
 
+func TestModeOfFileComesFromOneServer(t *testing.T) {
+	ask := func(_ context.Context, _ control.HintsRequest, r tapestry.Replica, _ *atomic.Int64) (control.Hints, error) {
+		if r.Zone == "private" {
+			t.Error("a server of another copy is asked")
+		}
+		return control.Hints{Modes: map[string][]byte{"source": {1}}[r.Zone]}, nil
+	}
+	servers := func(context.Context, tapestry.GUID) iter.Seq2[tapestry.Replica, error] {
+		return func(yield func(tapestry.Replica, error) bool) {
+			strings.FieldsSeq("silent source private")(func(kind string) bool { return yield(tapestry.Replica{Zone: kind}, nil) })
+		}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		got, err := fetchHints(t.Context(), control.HintsRequest{Paths: 1, File: true}, new(transfer.History), servers, ask)
+		if err != nil || len(got.Modes) != 1 {
+			t.Errorf("got %v, %v", got, err)
+		}
+	})
+}
+
 func TestStrictestModesWin(t *testing.T) {
 	hints := func(mode os.FileMode) control.Hints {
 		dir := t.TempDir()
