@@ -209,6 +209,38 @@ func TestRegisterContentionWithDeadMember(t *testing.T) {
 	})
 }
 
+func TestRegisterIsCreatedWithoutMemberThatHasManyOthers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
+		hosts := net.Hosts(3)
+		store := tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore()))
+		nodes := nodetest.Greeters(t, hosts[:2], store)
+		create := func(n *tapestry.Node, name string, members ...tapestry.ID) {
+			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+			defer cancel()
+			r, err := n.Register(ctx, name, members...)
+			if err == nil {
+				_, _, err = r.Update(ctx, increment)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		for i := range 257 {
+			create(nodes[1], strconv.Itoa(i), nodes[1].ID())
+		}
+		newcomer := nodetest.New(t, hosts[2], store)
+		if err := newcomer.Join(t.Context(), nodetest.Seeds(hosts[0])...); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		net.Crash(1)
+		time.Sleep(time.Minute)
+		create(newcomer, "new", nodes[0].ID(), nodes[1].ID(), newcomer.ID())
+	})
+}
+
 // An update function that rejects the caller's stale cached value is run again on the latest value.
 func TestRegisterConditionSeesLatestValue(t *testing.T) {
 	t.Parallel()

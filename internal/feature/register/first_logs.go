@@ -26,7 +26,7 @@ type firstLogs struct {
 	logs map[idspace.ID][]uint64
 }
 
-// maxFirstLogs bounds both the number of logs and the registers in each.
+// maxFirstLogs bounds both the number of logs of former neighbors and the registers in each.
 const maxFirstLogs = 256
 
 // openFirstLogs loads the logs. If they are unreadable, the neighbors are asked again.
@@ -52,14 +52,15 @@ func (f *firstLogs) request(ctx context.Context, id idspace.ID, neighbors []idsp
 	}
 	var l voteLog
 	d, err := f.node.Send(ctx, "register", &env.SendRequest{Key: id, Exact: true, Repeat: true, App: voteLogApp})
-	if err != nil || l.UnmarshalRecord(d.Reply) != nil || len(l.registers) > maxFirstLogs {
+	if err != nil || l.UnmarshalRecord(d.Reply) != nil {
 		return
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if len(f.logs) >= maxFirstLogs {
-		maps.DeleteFunc(f.logs, func(id idspace.ID, _ []uint64) bool { return !slices.Contains(neighbors, id) })
-	}
+	isFull := len(f.logs) >= maxFirstLogs
+	maps.DeleteFunc(f.logs, func(id idspace.ID, registers []uint64) bool {
+		return (isFull || len(registers) > maxFirstLogs) && !slices.Contains(neighbors, id)
+	})
 	f.logs[id] = l.registers
 	b, _ := json.Marshal(f.logs) // cannot fail for these types
 	if err := errors.Join(f.node.Store.Put(ctx, f.key, b), f.node.Store.Sync(ctx, f.key)); err != nil {
