@@ -44,6 +44,7 @@ type Client struct {
 	tokens           lru.Cache[tokenKey, *tokenStore]
 	challenges       *lru.TTLMap[Repository, string] // the latest WWW-Authenticate value, if any
 	localTLS         *lru.TTLMap[string, struct{}]   // loopback registries that turned out to use TLS
+	unresolved       *lru.TTLMap[string, struct{}]   // names whose lookup has taken over localLookupTimeout
 	loopback         *loopbackNames
 	serial           atomic.Uint64 // of the latest Freshness
 	health           health
@@ -60,7 +61,9 @@ const (
 	maxTokens = 10_000
 	// challengeTTL is how long a registry's challenge is reused for new credentials.
 	challengeTTL = 10 * time.Minute
-	userAgent    = "tapestry-mirror"
+	// localLookupTimeout is how long the lookup of a name for this machine may take.
+	localLookupTimeout = 500 * time.Millisecond
+	userAgent          = "tapestry-mirror"
 )
 
 // New returns a client. It reports settings that are invalid or refer to unreadable files.
@@ -72,6 +75,7 @@ func New(cfg Config) (*Client, error) {
 		tokens:          lru.MustNew[tokenKey, *tokenStore](maxTokens),
 		challenges:      lru.NewTTLMap[Repository, string](maxTokens, challengeTTL),
 		localTLS:        lru.NewTTLMap[string, struct{}](maxHosts, challengeTTL),
+		unresolved:      lru.NewTTLMap[string, struct{}](maxHosts, challengeTTL),
 		health:          health{group: job.NewGroup(), hosts: lru.MustNew[string, *hostHealth](maxHosts)},
 	}
 	var err error

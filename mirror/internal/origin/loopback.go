@@ -81,7 +81,7 @@ func isLoopbackAddr(a netip.Addr) bool { return a.IsLoopback() || a.Unmap().IsUn
 func (c *Client) confine(ctx context.Context, u *url.URL, remote bool) (context.Context, error) {
 	confined := c.confines(u, remote)
 	if via, _ := c.proxyFor(u); via != nil { // The caller reports an error.
-		if confined && IsLoopback(via.Host) && resolvesTo(ctx, u.Hostname(), isLoopbackAddr) {
+		if confined && IsLoopback(via.Host) && c.resolvesToLoopback(ctx, u.Hostname()) {
 			return nil, loopbackError(u.Host)
 		}
 		return ctx, c.CheckLoopback(u, remote)
@@ -96,6 +96,21 @@ func (c *Client) confine(ctx context.Context, u *url.URL, remote bool) (context.
 		}
 		return nil
 	}), c.CheckLoopback(u, remote)
+}
+
+// resolvesToLoopback is the check for a name that a proxy on the loopback interface dials. There,
+// DNS may drop the queries for outside names, so the wait is short, and not repeated for a while.
+func (c *Client) resolvesToLoopback(ctx context.Context, name string) bool {
+	if c.unresolved.Has(name) {
+		return false
+	}
+	lookup, cancel := context.WithTimeout(context.WithoutCancel(ctx), localLookupTimeout)
+	defer cancel()
+	isLoopback := resolvesTo(lookup, name, isLoopbackAddr)
+	if !isLoopback && lookup.Err() != nil {
+		c.unresolved.Put(name, struct{}{})
+	}
+	return isLoopback
 }
 
 // confinedTransport applies confine to each request.

@@ -111,3 +111,26 @@ func TestLoopbackNamesSurviveRestart(t *testing.T) {
 		}
 	}
 }
+
+// Behind a proxy, DNS may drop the queries for outside names.
+func TestUnansweredLookupIsNotRepeated(t *testing.T) {
+	c, err := New(Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	usual := net.DefaultResolver
+	defer func() { net.DefaultResolver = usual }()
+	for _, isRepeat := range []bool{false, true} {
+		net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			if isRepeat {
+				t.Error("the name is looked up again")
+			}
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}}
+		if c.resolvesToLoopback(t.Context(), "outside.example") {
+			t.Error("a name without an address counts as loopback")
+		}
+	}
+}
