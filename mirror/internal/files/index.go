@@ -246,6 +246,7 @@ func (w *indexWriter) replaceTags(text []byte, more bool) (rewritten []byte, use
 	tokens := html.NewTokenizer(bytes.NewReader(text))
 	for used < len(text) {
 		kind := tokens.Next()
+		tokens.NextIsNotRawText() // Unlike a browser, a package manager finds links in noscript, and after <title/>.
 		raw := text[used:][:len(tokens.Raw())]
 		if kind == html.ErrorToken { // The text ends within a tag.
 			raw = text[used:]
@@ -272,7 +273,7 @@ func (w *indexWriter) replaceTags(text []byte, more bool) (rewritten []byte, use
 var rooted = re(`^(?:` + server + `/?|/)`)
 
 // hrefValue matches a tag up to the value of its link, whose position the tokenizer does not tell.
-var hrefValue = re(`^<(?:[^"']|"[^"]*"|'[^']*')*?(?:[\s/]|"[^"]*"|'[^']*')(?i:href)\s*=\s*("[^"]*"|'[^']*'|[^\s>]*)`)
+var hrefValue = re(`^<(?:[^"']|"[^"]*"|'[^']*'|')*?(?:[\s/]|"[^"]*"|'[^']*')(?i:href)\s*=\s*("[^"]*"|'[^']*'|[^\s>]*)`)
 
 // mirroredHref returns what replaces the link of a tag, or "" if nothing does.
 func (w *indexWriter) mirroredHref(tag html.Token) string {
