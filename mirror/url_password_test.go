@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,7 +33,7 @@ type pythonIndexes struct {
 func (o *pythonIndexes) RoundTrip(r *http.Request) (*http.Response, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	w, x := httptest.NewRecorder(), o.hosts[r.URL.Host]
+	w, x := httptest.NewRecorder(), o.hosts[r.URL.Hostname()]
 	_, password, _ := r.BasicAuth()
 	o.seen = append(o.seen, r.URL.Host+" "+password)
 	switch refused := x.password != "" && password != x.password; {
@@ -40,7 +41,7 @@ func (o *pythonIndexes) RoundTrip(r *http.Request) (*http.Response, error) {
 		http.Redirect(w, r, "/login?next="+r.URL.Path, x.refusal)
 	case refused:
 		w.WriteHeader(x.refusal)
-	case r.URL.Path == "/simple/own/", r.URL.Path == "/simple/" && !x.rootless:
+	case r.URL.Path == "/simple/own/", r.URL.Path == "/own.whl", r.URL.Path == "/simple/" && !x.rootless:
 		io.WriteString(w, "links")
 	case r.URL.Path == "/simple/Own/":
 		http.Redirect(w, r, "/simple/own/", http.StatusMovedPermanently)
@@ -71,6 +72,8 @@ func testPasswords(t *testing.T, forgets bool) {
 		shared bool // b may see the password of a
 	}{
 		{name: "hidden by 404", a: hiding, steps: []step{own, missing}},
+		{name: "a lock file names no project", a: hiding, steps: []step{own, {"a/own.whl", "one", 200}}},
+		{name: "the usual port", a: asking, steps: []step{own, {"a:443/own.whl", "one", 200}}},
 		{name: "hidden by 403", a: pythonIndex{password: "one", refusal: 403}, steps: []step{own}},
 		{name: "hidden by a sign-in page", a: pythonIndex{password: "one", refusal: 302}, steps: []step{own}},
 		{name: "public first", a: hiding, b: public, steps: []step{
@@ -154,4 +157,43 @@ func TestPasswordAwaitsProbeOfSlowOrigin(t *testing.T) {
 			t.Errorf("status %d at another origin", got.Code)
 		}
 	})
+}
+
+func TestPublicIndexIsProbedOnce(t *testing.T) {
+	for _, c := range []struct {
+		name, path string
+		marked     []string
+		rootDelay  time.Duration
+	}{
+		{name: "missing project", path: "/simple/private/"},
+		{name: "slow root", path: "/simple/private/", rootDelay: time.Hour},
+		{name: "marked, missing project", path: "/simple/private/", marked: []string{"files.example"}},
+		{name: "marked, file", path: "/public.whl", marked: []string{"files.example"}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				var requests atomic.Int32
+				m := webCluster(t, 1, nil, func(cfg *mirror.Config) {
+					cfg.PrivateOrigins = c.marked
+					cfg.Transport = habit(func(w http.ResponseWriter, r *http.Request) {
+						requests.Add(1)
+						switch r.URL.Path {
+						case "/simple/":
+							sleep(r, c.rootDelay)
+						case "/simple/private/":
+							w.WriteHeader(http.StatusNotFound)
+						}
+					})
+				})[0]
+				const count = 10
+				for range count {
+					m.fetch("GET", c.path, http.Header{"Authorization": {aliceBasic}, "User-Agent": {"pip/23.0"}})
+					synctest.Wait()
+				}
+				if got := requests.Load(); got != count+1 {
+					t.Errorf("the origin got %d requests, want those of the client and one probe", got)
+				}
+			})
+		})
+	}
 }

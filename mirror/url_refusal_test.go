@@ -143,3 +143,50 @@ func TestCanceledRequestGetsNoEmptySuccess(t *testing.T) {
 		}
 	})
 }
+
+func TestPollingClientsStartOneDownload(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		file    webFile
+		latency time.Duration
+		want    int // requests for the whole file
+	}{
+		{"small", webFile{size: 200_000, validator: "etag", cacheControl: "max-age=60"}, 50 * time.Millisecond, 1},
+		{"large", webFile{size: 1 << 20, validator: "etag", cacheControl: "max-age=60"}, 50 * time.Millisecond, 1},
+		{"empty", webFile{validator: "etag", cacheControl: "max-age=60"}, 50 * time.Millisecond, 0},
+		{"a slow origin is asked once by each client", webFile{size: 200_000, validator: "etag"}, 2 * time.Second, 12},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				o := newWeb()
+				o.latency = c.latency
+				all := webCluster(t, 3, o)
+				for _, m := range all {
+					if got := m.fetch("GET", "/release", nil); got.Code != http.StatusNotFound {
+						t.Fatalf("status %d for a missing file", got.Code)
+					}
+				}
+				o.add("/release", c.file)
+				o.set(func() { o.requests = nil })
+				var clients sync.WaitGroup
+				for i := range 12 {
+					clients.Go(func() {
+						if got := all[i%3].fetch("GET", "/release", nil); got.Code != http.StatusOK || got.Body.Len() != c.file.size {
+							t.Errorf("status %d with %d bytes", got.Code, got.Body.Len())
+						}
+					})
+				}
+				clients.Wait()
+				whole := 0
+				for _, r := range o.requests {
+					if r.Header.Get("Range") != "bytes=0-0" {
+						whole++
+					}
+				}
+				if whole != c.want || len(o.requests) > 13 {
+					t.Errorf("%d of %d requests are for the whole file, want %d", whole, len(o.requests), c.want)
+				}
+			})
+		})
+	}
+}

@@ -124,20 +124,15 @@ func (l links) resolve(reference string, mirrored func(*url.URL) bool) string {
 	if err != nil || u.Host == "" || u.User != nil || (u.Scheme != "https" && u.Scheme != "http") {
 		return reference
 	}
-	same := u.Scheme == l.base.Scheme && normalHost(u) == normalHost(l.base)
+	same := u.Scheme == l.base.Scheme && origin.NormalHost(u) == origin.NormalHost(l.base)
 	if l.proxied || (!same && !mirrored(u)) {
 		return u.String()
 	}
-	u.Host = normalHost(u)
+	u.Host = origin.NormalHost(u)
 	if same { // The client has its credentials for this spelling.
 		u.Host = l.base.Host
 	}
 	return "/" + strings.Replace(u.String(), "://", "/", 1)
-}
-
-// normalHost returns the host of u in lower case, and without the usual port of its scheme.
-func normalHost(u *url.URL) string {
-	return strings.TrimSuffix(strings.ToLower(u.Host), map[string]string{"http": ":80", "https": ":443"}[u.Scheme])
 }
 
 // copyHeader also passes on a redirect, and confines cookies to their origin.

@@ -2,6 +2,7 @@ package origin
 
 import (
 	"net/http"
+	"net/url"
 	"strings"
 )
 
@@ -72,4 +73,9 @@ func (f Forwarder) transport(host string) (http.RoundTripper, error) {
 	t := newTransport(config)
 	t.DisableKeepAlives = true
 	return t, nil
+}
+
+// NormalHost returns the host of u in lower case, and without the usual port of its scheme.
+func NormalHost(u *url.URL) string {
+	return strings.TrimSuffix(strings.ToLower(u.Host), map[string]string{"http": ":80", "https": ":443"}[u.Scheme])
 }

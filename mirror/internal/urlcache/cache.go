@@ -85,11 +85,16 @@ type Cache struct {
 	headers     *lru.TTLMap[blobs.Digest, representation] // the latest response, if its body is not stored
 	unshared    *lru.TTLMap[blobs.Digest, struct{}]       // the latest response was of no use to others
 	failed      *lru.TTLMap[blobs.Digest, bool]           // the latest GET has failed; true for a refusal of a file that no host had
+	notFound    *lru.TTLMap[blobs.Digest, struct{}]       // the latest failure was a 404, and all replies since were quick
 	changedLate *lru.TTLMap[blobs.Digest, time.Duration]  // how long an abandoned check took to show another version
 
 	challenged *lru.TTLMap[challenge, answer]      // how the origin refuses a request without the password
 	owners     *lru.TTLMap[responses.Name, string] // the origin that has accepted a password, in case Records cannot be written
 	probes     sync.Map                            // the challenge of each search for an owner, by a channel that its end closes
+
+	// These have the URLs that a probe has got without a password. A root expires soon, because pip
+	// may take a public package while an index that has begun to hide its root counts as public.
+	publicFiles, publicRoots *lru.TTLMap[string, struct{}]
 
 	silence                 origin.Silence
 	refusesHead, slowAtHead *lru.TTLMap[server, struct{}] // the latter also if it is down
@@ -106,6 +111,9 @@ func New(group *job.Group, cfg Config) *Cache {
 		headers:     lru.NewTTLMap[blobs.Digest, representation](maxEntries, time.Hour),
 		unshared:    lru.NewTTLMap[blobs.Digest, struct{}](maxEntries, time.Minute),
 		failed:      lru.NewTTLMap[blobs.Digest, bool](maxEntries, time.Minute),
+		notFound:    lru.NewTTLMap[blobs.Digest, struct{}](maxEntries, time.Minute),
+		publicFiles: lru.NewTTLMap[string, struct{}](maxEntries, 24*time.Hour),
+		publicRoots: lru.NewTTLMap[string, struct{}](maxEntries, time.Minute),
 		challenged:  lru.NewTTLMap[challenge, answer](maxEntries, 24*time.Hour),
 		owners:      lru.NewTTLMap[responses.Name, string](maxEntries, 24*time.Hour),
 		silence:     origin.NewSilence(),

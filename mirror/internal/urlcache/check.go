@@ -44,11 +44,22 @@ type reply struct {
 	redirect *http.Response // the origin's own response, if that is one
 }
 
+// status returns 0 if the origin has not responded.
+func (r reply) status() int {
+	if r.err != nil {
+		return origin.Status(r.err)
+	}
+	return r.StatusCode
+}
+
 // send sends the client's request with the given method, and with the best validator in place of
 // the client's. ctx also applies to the body.
 func (u *request) send(ctx context.Context, method string) reply {
 	r := reply{sent: time.Now()}
 	q := u.originRequest(u.Header)
+	if u.polls {
+		q.Header = firstByte(u.Header)
+	}
 	q.Method, q.Download = method, true // The caller decides how long to wait.
 	q.Redirected = func(resp *http.Response) { r.redirect = resp }
 	q.Prepare = func(sent *http.Request) {

@@ -51,7 +51,7 @@ type situation struct {
 	down     bool // its latest reply was a failure, so no host is likely to get a body
 
 	// refused means that the latest response was no success, retried that the latest check of this
-	// host has failed, and appeared that a recheck has succeeded, whose body is still unread.
+	// host has failed, and appeared that a recheck has succeeded.
 	refused, retried, appeared bool
 	// same means that this success has the validators of latest.
 	same bool

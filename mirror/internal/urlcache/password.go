@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/base/lru"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
@@ -61,12 +62,12 @@ func (c *Cache) Serve(w http.ResponseWriter, r Request) error {
 	if err != nil {
 		return err
 	}
-	r.challenge = challenge{r.Target.Scheme + "://" + r.Target.Host, responses.Key{Method: "OWNER"}.For(string(p))}
-	_, isForOther := c.otherOwner(r.challenge)
+	r.challenge = challenge{r.Target.Scheme + "://" + origin.NormalHost(r.Target), responses.Key{Method: "OWNER"}.For(string(p))}
+	owner, isForOther := c.otherOwner(r.challenge)
 	if c.Gate.GetsPasswords(r.Target) {
 		return c.serve(w, r, nil, ordinary)
 	}
-	if isForOther || !c.challenged.Has(r.challenge) {
+	if isForOther || (owner == "" && !c.challenged.Has(r.challenge)) {
 		body, err := io.ReadAll(io.LimitReader(r.Body, maxReplay))
 		if err != nil {
 			return err
@@ -193,20 +194,17 @@ func (u *request) neededPassword(status int) bool {
 	}
 	anonymous := u.withoutPassword().Header
 	if !succeeded { // Some origins also refuse that way.
-		root := u.askRoot(u.whole).status
-		if root != http.StatusOK && root != http.StatusNotFound {
+		without := u.askRoot(anonymous)
+		if !without.refuses() && without.location == "" {
 			return false
 		}
-		without := u.askRoot(anonymous)
-		return without.status == http.StatusUnauthorized || (root == http.StatusOK && (without.refuses() || without.location != ""))
+		root := u.askRoot(u.whole).status
+		return root == http.StatusOK || (root == http.StatusNotFound && without.status == http.StatusUnauthorized)
 	}
 	if u.Method != http.MethodGet && u.Method != http.MethodHead {
 		return false
 	}
-	firstByte := anonymous.Clone() // net/http reads a small body even if it is closed.
-	firstByte.Set("Range", "bytes=0-0")
-	firstByte.Del("If-Range")
-	without := u.probe(u.Method, u.Target, firstByte)
+	without := u.probe(u.Method, u.Target, anonymous, u.cache.publicFiles)
 	return without.refuses() || (without.location != "" && without == u.askRoot(anonymous)) // a sign-in page
 }
 
@@ -237,22 +235,34 @@ func (u *request) askRoot(header http.Header) answer {
 	if !u.isProjectPage() {
 		return answer{}
 	}
-	return u.probe(http.MethodGet, u.Target.ResolveReference(&url.URL{Path: "../"}), header)
+	return u.probe(http.MethodGet, u.Target.ResolveReference(&url.URL{Path: "../"}), header, u.cache.publicRoots)
 }
 
-// probe sends a request and discards the body of the response. It returns the zero value if that
-// fails. It outlasts the client, which may try again.
-func (u *request) probe(method string, target *url.URL, header http.Header) answer {
+// probe requests the first byte of a URL. It returns the zero value if that fails, or if public
+// shows that anonymous clients have recently not been refused. It outlasts the client, which may
+// try again.
+func (u *request) probe(method string, target *url.URL, header http.Header, public *lru.TTLMap[string, struct{}]) answer {
+	isAnonymous := header.Get("Authorization") == "" && header.Get("Cookie") == ""
+	if isAnonymous && public.Has(target.String()) {
+		return answer{}
+	}
 	// A refusal takes no longer than that of the project, but a list of all projects may.
 	ctx, cancel := context.WithTimeout(u.cache.group.Context(), origin.MinWait+2*time.Since(u.arrived))
 	defer cancel()
-	q := &http.Request{Method: method, URL: target, Header: header}
+	q := &http.Request{Method: method, URL: target, Header: firstByte(header)}
 	resp, err := origin.Forwarder{Client: u.cache.Origin, Identified: true, Remote: u.Remote}.RoundTrip(q.WithContext(ctx))
-	if err != nil {
-		return answer{}
+	var got answer
+	if err == nil {
+		resp.Body.Close()
+		got = answerOf(resp)
 	}
-	resp.Body.Close()
-	return answerOf(resp)
+	if isRangeStatus(got.status) {
+		got.status = http.StatusOK
+	}
+	if isAnonymous && (got.status == http.StatusOK || ctx.Err() != nil) {
+		public.Put(target.String(), struct{}{})
+	}
+	return got
 }
 
 // advise warns once per host, because a client may turn to a public package of the same name.

@@ -3,11 +3,17 @@ package urlcache
 import (
 	"errors"
 	"net/http"
+
+	"github.com/tapestry-dolr/tapestry/mirror/internal/httpcache"
 )
 
 // Each client needs its own refusal, so after one the clients ask the origin without waiting for
 // each other or for peers. If the file has appeared, they leave its body unread, and take the usual
 // steps, so that only one downloads it.
+//
+// An unread body still fills the buffers of its connection. While clients poll for a missing file,
+// they therefore ask for its first byte. The second request that a success then takes would double
+// the delay of a slow origin, and could exceed the quota of one that has sent 429 or 503.
 
 var errAppeared = errors.New("a refused file has appeared")
 
@@ -19,6 +25,7 @@ func (u *request) consultOrigin(step action) error {
 			u.cache.failed.Put(u.name, true)
 			u.endTurn()
 		}
+		u.polls = u.cache.notFound.Has(u.name) && u.Method == http.MethodGet && isWhole(u.Header)
 		return u.check(u.holdSuccess)
 	}
 	if r, latest := u.early, u.latest(); r != nil {
@@ -35,9 +42,18 @@ func (u *request) consultOrigin(step action) error {
 
 // holdSuccess is like answer, but returns errAppeared for a body that each client would store.
 func (u *request) holdSuccess(r reply) error {
+	polled := u.polls
+	u.polls = false
+	if polled && isRangeStatus(r.status()) {
+		if r.err == nil {
+			r.Body.Close()
+		}
+		u.appeared, u.phase = true, began
+		return errAppeared
+	}
 	if r.err == nil {
 		if e := u.describeWhole(r); e.isReusable() && treat(u.Request.Request, r.StatusCode, e) == storeBody {
-			u.early, u.phase = &r, began
+			u.early, u.appeared, u.phase = &r, true, began
 			return errAppeared
 		}
 	}
@@ -49,4 +65,17 @@ func (u *request) discardEarly() {
 		u.early.Body.Close()
 		u.early = nil
 	}
+}
+
+// firstByte returns the headers of a request for only the first byte. Closing a body is not enough,
+// because the origin has begun to send it.
+func firstByte(header http.Header) http.Header {
+	header = httpcache.Unconditional(header)
+	header.Set("Range", "bytes=0-0")
+	return header
+}
+
+// isRangeStatus reports whether a status answers a request for a range of a file that exists.
+func isRangeStatus(status int) bool {
+	return status == http.StatusPartialContent || status == http.StatusRequestedRangeNotSatisfiable
 }

@@ -26,13 +26,15 @@ type request struct {
 	client, principal, anonymous provenance.Principal
 	name                         blobs.Digest // of the latest response to the principal
 
-	known   []representation
-	turn    chan struct{} // nil unless it is this request's turn
-	phase   phase
-	early   *reply         // the success of a recheck, while the request looks for a copy
-	lost    bool           // no host has the body of the latest response
-	missing []blobs.Digest // the records and bodies that no peer has sent
-	failure error          // of the origin
+	known    []representation
+	turn     chan struct{} // nil unless it is this request's turn
+	phase    phase
+	polls    bool           // its recheck asks for only the first byte
+	appeared bool           // its recheck has succeeded
+	early    *reply         // that success, if it has the whole body, while the request looks for a copy
+	lost     bool           // no host has the body of the latest response
+	missing  []blobs.Digest // the records and bodies that no peer has sent
+	failure  error          // of the origin
 }
 
 // A role is the part of a request in the origin's challenge for a password.
@@ -51,7 +53,7 @@ func (u *request) situation(latest representation) situation {
 		method: u.Method, header: u.Header, opaque: u.ContentLength != 0 || u.Target.Opaque != "", arrived: u.arrived, now: time.Now(),
 		latest: latest, lost: u.lost, private: u.usesPeers(), unshared: u.cache.unshared.Has(u.name), down: u.cache.down.Has(u.Target.Host),
 		noHead: u.cache.refusesHead.Has(server) || u.cache.slowAtHead.Has(server), phase: u.phase, hasTurn: u.turn != nil, failed: u.failure != nil,
-		refused: refused || latest.Status > http.StatusOK, retried: retried, appeared: u.early != nil,
+		refused: refused || latest.Status > http.StatusOK, retried: retried, appeared: u.appeared,
 		same: u.early != nil && httpcache.Validator(u.early.Header) == latest.Validator && httpcache.WeakTag(u.early.Header) == latest.WeakTag,
 	}
 }

@@ -34,6 +34,11 @@ func (u *request) noteReply(r reply) {
 	if r.err == nil {
 		u.cache.failed.Remove(u.name)
 	}
+	if time.Since(r.sent) > headTimeout || (r.err != nil && r.status() != http.StatusNotFound) {
+		u.cache.notFound.Remove(u.name)
+	} else if r.err != nil {
+		u.cache.notFound.Put(u.name, struct{}{})
+	}
 	ended := u.cache.silence.End(u.Target.Host, r.err)
 	if !ended {
 		return
