@@ -47,9 +47,10 @@ func TestRedirectAvoidsStoreThatRefusesTheFile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const page, login = "200 X\r\nContent-Type: text/html\r\nEtag: front", "302 X\r\nLocation: /login?next="
+		const generated = "200 X\r\nContent-Type: text/html\r\nServer: x"
 		w := newStoreWorld(t, 1, 1)
 		w.withOrigin(0, "http://origin")
-		w.register(0, "a", "./kept", "./file", "./index.html")
+		w.register(0, "a", "./kept", "./file", "./index.html", "./doc.html")
 		for _, c := range []struct{ absent, name, file, want string }{
 			{"404 X", "file", "403 X", "origin"},
 			{"404 X", "file", "500 X", "origin"},
@@ -59,6 +60,9 @@ func TestRedirectAvoidsStoreThatRefusesTheFile(t *testing.T) {
 			{page, "file", page, "origin"},
 			{page, "file", page + "-of-another", "a"},
 			{page, "index.html", page, "a"},
+			{page, "doc.html", page, "origin"},
+			{generated, "file", generated, "origin"},
+			{generated, "doc.html", generated, "a"},
 			{login + "absent", "file", login + "file", "origin"},
 			{login + "absent", "file", "302 X\r\nLocation: http://cdn/file", "a"},
 		} {

@@ -157,6 +157,9 @@ func (m *monitor) checkObjects(ctx context.Context) (outage bool, err error) {
 	return proven || IsPath(all[0].Name), fmt.Errorf("it serves none of the announced objects that were tried: %w", err)
 }
 
+// generatedPage is what describePage returns for all pages without a length and validators.
+const generatedPage = "-1 [] []"
+
 // describePage returns what distinguishes a web page or a redirect from others, or "" if resp is
 // neither. A redirect's query does not count, because it may repeat the request's path.
 func describePage(resp *http.Response) string {

@@ -112,7 +112,8 @@ func (m *monitor) refuses(ctx context.Context, dial dialFunc, name string) bool 
 		return false // A client may have credentials, or try again.
 	}
 	isFrontPage := strings.HasSuffix(name, "/") || strings.Contains(name, "/index.htm")
-	isFallback := page != "" && page == m.fallbackPage.Load() && !isFrontPage
+	mayBeOwnPage := page == generatedPage && strings.Contains(name, ".htm")
+	isFallback := page != "" && page == m.fallbackPage.Load() && !isFrontPage && !mayBeOwnPage
 	return (status != 0 || isFallback) && m.set.samples.isProven(m.objectURL)
 }
 
