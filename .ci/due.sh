@@ -37,7 +37,7 @@ record_pass() {
 	{
 		echo '# The latest pass of each step of .ci/long: its commit and seconds. Only .ci/long writes this file.'
 		{
-			[ ! -e "$passes" ] || awk -v step="$1" '$1 != "#" && $1 != step' "$passes"
+			[ ! -e "$passes" ] || awk -v step="$1" -v known=" ${!covered[*]} " '$1 != step && index(known, " " $1 " ")' "$passes"
 			echo "$1 ${2:0:12} $3"
 		} | LC_ALL=C sort
 	} >"$scratch/passes"
