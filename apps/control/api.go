@@ -12,11 +12,14 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/apps/tunnel"
+	"github.com/tapestry-dolr/tapestry/mirror"
 )
 
 // API is the set of operations that the daemon offers. An *Error reaches the client with its code;
@@ -24,12 +27,6 @@ import (
 type API interface {
 	Downloader
 	Exchanger
-	HostAPI
-	MirrorManager
-	Piper
-	RosterAPI
-	ServiceAPI
-	Stopper
 
 	Publish(ctx context.Context, q PublishRequest) (PublishReply, error)
 	Unpublish(ctx context.Context, q UnpublishRequest) (UnpublishReply, error)
@@ -53,6 +50,39 @@ type API interface {
 	// Fetch returns a file's content after it has been downloaded completely and verified. The caller
 	// must close the reader.
 	Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, Fetched, error)
+
+	// Hosts returns host names. Other replies leave their Host fields for the caller to fill in from it.
+	Hosts(ctx context.Context, q HostsRequest) (HostsReply, error)
+	// Resolve returns the node with the given host name or shortened node ID.
+	Resolve(ctx context.Context, q ResolveRequest) (tapestry.ID, error)
+	Ping(ctx context.Context, q PingRequest) (PingReply, error)
+
+	MirrorList(ctx context.Context, q MirrorSelection) ([]mirror.Entry, error)
+	MirrorRemove(ctx context.Context, q MirrorSelection) (mirror.RemoveReport, error)
+	MirrorVerify(ctx context.Context, q MirrorSelection) (mirror.VerifyReport, error)
+	MirrorPull(ctx context.Context, q MirrorPullRequest) (mirror.PreheatReport, error)
+
+	Roster(ctx context.Context, q RosterRequest) (tapestry.Roster, error)
+	LockOverlay(ctx context.Context, q LockRequest) (struct{}, error)
+	Cancel(ctx context.Context, q CancelRequest) (struct{}, error)
+	Remove(ctx context.Context, q RemoveRequest) (tapestry.Roster, error)
+
+	// The operations with an emit function run until ctx is done.
+	Expose(ctx context.Context, q tunnel.ExposeSpec, emit func(tunnel.Event)) error
+	// Unexpose stops an exposed service, and returns when its connections have ended.
+	Unexpose(ctx context.Context, q UnexposeRequest) (struct{}, error)
+	Connect(ctx context.Context, q tunnel.ConnectSpec, emit func(tunnel.Event)) error
+	Services(ctx context.Context, q ServicesRequest) (ServicesReply, error)
+	Watch(ctx context.Context, q LocateRequest, emit func(WatchEvent)) error
+
+	// Pipe forwards one connection to a service, as tunnel.Forwarder.Pipe does.
+	Pipe(ctx context.Context, q tunnel.ConnectSpec, open func() (net.Conn, error)) error
+
+	// Stop begins a graceful shutdown. The daemon calls released once it has released its state
+	// directory.
+	Stop(released func())
+	// AwaitStall returns an error once the disk of the state directory hangs, or nil when ctx is done.
+	AwaitStall(ctx context.Context) error
 }
 
 // PublishRequest asks to publish files, and all regular files under directories.

@@ -54,6 +54,11 @@ func (f *fake) UnpublishObjects(ctx context.Context, q control.ObjectsRequest) (
 	return respond(ctx, f, q, control.ObjectsReply{More: len(q.GUIDs)})
 }
 
+func (f *fake) AwaitStall(ctx context.Context) error {
+	<-ctx.Done()
+	return nil
+}
+
 func (f *fake) Drain(ctx context.Context, q control.DrainRequest) (control.ObjectsReply, error) {
 	return respond(ctx, f, q, control.ObjectsReply{Done: 7})
 }

@@ -2,21 +2,9 @@ package control
 
 import (
 	"context"
-	"net/http"
 
 	"github.com/tapestry-dolr/tapestry"
 )
-
-// HostAPI has the operations on host names, and ping. Other replies leave their Host fields for
-// the caller to fill in from Hosts.
-type HostAPI interface {
-	Hosts(ctx context.Context, q HostsRequest) (HostsReply, error)
-	// Resolve returns the node with the given host name or shortened node ID.
-	Resolve(ctx context.Context, q ResolveRequest) (tapestry.ID, error)
-	Ping(ctx context.Context, q PingRequest) (PingReply, error)
-}
-
-var _ HostAPI = (*Client)(nil)
 
 // HostsRequest asks for the host names of nodes.
 type HostsRequest struct {
@@ -53,23 +41,17 @@ type PingReply struct {
 	RTTMs     float64     `json:"rtt_ms"`
 }
 
-func serveHosts(mux *http.ServeMux, api HostAPI) {
-	mux.Handle("POST /v1/hosts", verb(maxMany, api.Hosts))
-	mux.Handle("POST /v1/resolve", verb(maxRequest, api.Resolve))
-	mux.Handle("POST /v1/ping", verb(maxRequest, api.Ping))
-}
-
-// Hosts implements HostAPI.
+// Hosts implements API.
 func (c *Client) Hosts(ctx context.Context, q HostsRequest) (HostsReply, error) {
 	return call[HostsReply](ctx, c, "hosts", q)
 }
 
-// Resolve implements HostAPI.
+// Resolve implements API.
 func (c *Client) Resolve(ctx context.Context, q ResolveRequest) (tapestry.ID, error) {
 	return call[tapestry.ID](ctx, c, "resolve", q)
 }
 
-// Ping implements HostAPI.
+// Ping implements API.
 func (c *Client) Ping(ctx context.Context, q PingRequest) (PingReply, error) {
 	return call[PingReply](ctx, c, "ping", q)
 }

@@ -2,21 +2,10 @@ package control
 
 import (
 	"context"
-	"net/http"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
-
-// A MirrorManager manages the mirror's cache.
-type MirrorManager interface {
-	MirrorList(ctx context.Context, q MirrorSelection) ([]mirror.Entry, error)
-	MirrorRemove(ctx context.Context, q MirrorSelection) (mirror.RemoveReport, error)
-	MirrorVerify(ctx context.Context, q MirrorSelection) (mirror.VerifyReport, error)
-	MirrorPull(ctx context.Context, q MirrorPullRequest) (mirror.PreheatReport, error)
-}
-
-var _ MirrorManager = (*Client)(nil)
 
 // MirrorSelection selects files in the mirror's cache by digest or name, as in mirror.Mirror.List.
 type MirrorSelection struct {
@@ -64,13 +53,6 @@ type UnreachableOrigin struct {
 	Host  string    `json:"host"`
 	Error string    `json:"error"`
 	Since time.Time `json:"since"`
-}
-
-func serveMirror(mux *http.ServeMux, api MirrorManager) {
-	mux.Handle("POST /v1/mirror-list", verb(maxMany, api.MirrorList))
-	mux.Handle("POST /v1/mirror-remove", verb(maxMany, api.MirrorRemove))
-	mux.Handle("POST /v1/mirror-verify", verb(maxMany, api.MirrorVerify))
-	mux.Handle("POST /v1/mirror-pull", verb(maxRequest, api.MirrorPull))
 }
 
 // MirrorList asks for the files in the mirror's cache.

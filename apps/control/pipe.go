@@ -18,12 +18,7 @@ import (
 // reset: only the last chunk tells the end of the data from a failure.
 const pipeProtocol = "tapestry-pipe"
 
-// A Piper forwards single connections to services, as tunnel.Forwarder.Pipe does.
-type Piper interface {
-	Pipe(ctx context.Context, q tunnel.ConnectSpec, open func() (net.Conn, error)) error
-}
-
-func servePipe(api Piper) http.HandlerFunc {
+func servePipe(api API) http.HandlerFunc {
 	return operation(maxRequest, requestContext, func(ctx context.Context, w http.ResponseWriter, _ *http.Request, q tunnel.ConnectSpec) error {
 		return api.Pipe(ctx, q, func() (net.Conn, error) {
 			c, _, err := http.NewResponseController(w).Hijack()

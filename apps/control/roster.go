@@ -2,20 +2,9 @@ package control
 
 import (
 	"context"
-	"net/http"
 
 	"github.com/tapestry-dolr/tapestry"
 )
-
-// RosterAPI has the operations that list and remove the hosts of a private overlay.
-type RosterAPI interface {
-	Roster(ctx context.Context, q RosterRequest) (tapestry.Roster, error)
-	LockOverlay(ctx context.Context, q LockRequest) (struct{}, error)
-	Cancel(ctx context.Context, q CancelRequest) (struct{}, error)
-	Remove(ctx context.Context, q RemoveRequest) (tapestry.Roster, error)
-}
-
-var _ RosterAPI = (*Client)(nil)
 
 // RosterRequest asks for the overlay's hosts and invitations.
 type RosterRequest struct {
@@ -45,29 +34,22 @@ type RemoveRequest struct {
 	KeepInvitation bool `json:"keep_invitation,omitempty"`
 }
 
-func serveRoster(mux *http.ServeMux, api RosterAPI) {
-	mux.Handle("POST /v1/roster", verb(maxRequest, api.Roster))
-	mux.Handle("POST /v1/lock", verb(maxMany, api.LockOverlay))
-	mux.Handle("POST /v1/cancel", verb(maxRequest, api.Cancel))
-	mux.Handle("POST /v1/remove", verb(maxMany, api.Remove))
-}
-
-// Roster implements RosterAPI.
+// Roster implements API.
 func (c *Client) Roster(ctx context.Context, q RosterRequest) (tapestry.Roster, error) {
 	return call[tapestry.Roster](ctx, c, "roster", q)
 }
 
-// LockOverlay implements RosterAPI.
+// LockOverlay implements API.
 func (c *Client) LockOverlay(ctx context.Context, q LockRequest) (struct{}, error) {
 	return call[struct{}](ctx, c, "lock", q)
 }
 
-// Cancel implements RosterAPI.
+// Cancel implements API.
 func (c *Client) Cancel(ctx context.Context, q CancelRequest) (struct{}, error) {
 	return call[struct{}](ctx, c, "cancel", q)
 }
 
-// Remove implements RosterAPI.
+// Remove implements API.
 func (c *Client) Remove(ctx context.Context, q RemoveRequest) (tapestry.Roster, error) {
 	return call[tapestry.Roster](ctx, c, "remove", q)
 }

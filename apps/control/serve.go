@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/apps/tunnel"
 )
 
 // Header names and request size limits.
@@ -25,39 +26,64 @@ const (
 
 // Serve returns the control API as an HTTP handler.
 func Serve(api API) http.Handler {
-	mux := http.NewServeMux()
-	publish := verb(maxMany, func(ctx context.Context, q PublishRequest) (publishReplyJSON, error) {
+	publish := verb(maxMany, unlessStalled(api, func(ctx context.Context, q PublishRequest) (publishReplyJSON, error) {
 		a, err := api.Publish(ctx, q)
 		return encodePublishReply(a), err
+	}))
+	expose := streamVerb(func(ctx context.Context, q exposeRequest, emit func(tunnel.Event)) error {
+		return api.Expose(ctx, q.spec(), emit)
 	})
-	mux.Handle("POST /v1/publish", publish)
-	mux.Handle("POST /v1/publish-excluding", publish)
-	mux.Handle("POST /v1/unpublish", verb(maxMany, api.Unpublish))
-	mux.Handle("POST /v1/publish-objects", verb(maxMany, api.PublishObjects))
-	mux.Handle("POST /v1/unpublish-objects", verb(maxMany, api.UnpublishObjects))
-	mux.Handle("POST /v1/drain", verb(maxRequest, api.Drain))
-	mux.Handle("POST /v1/locate", verb(maxRequest, api.Locate))
-	mux.Handle("POST /v1/route", verb(maxRequest, api.Route))
-	mux.Handle("POST /v1/multicast", verb(maxRequest, api.Multicast))
-	mux.Handle("POST /v1/nodes", verb(maxRequest, api.Nodes))
-	mux.Handle("POST /v1/explain", verb(maxRequest, api.Explain))
-	mux.Handle("POST /v1/status", verb(maxMany, api.Status))
-	mux.Handle("POST /v1/examine", verb(maxRequest, api.Examine))
-	mux.Handle("POST /v1/reload", verb(maxRequest, api.Reload))
-	mux.Handle("POST /v1/invite", verb(maxRequest, api.Invite))
-	mux.Handle("POST /v1/pointers", verb(maxRequest, api.Pointers))
-	mux.Handle("POST /v1/share", verb(maxShare, api.Share))
-	mux.Handle("POST /v1/shares", verb(maxRequest, api.Shares))
-	mux.Handle("POST /v1/hints", verb(maxRequest, api.Hints))
-	mux.Handle("POST /v1/stop", serveStop(api))
-	serveRoster(mux, api)
-	mux.Handle("POST /v1/download", download(api))
-	mux.Handle("POST /v1/sources", verb(maxRequest, api.Sources))
-	mux.Handle("POST /v1/exchange", exchange(api))
-	serveMirror(mux, api)
-	serveServices(mux, api)
-	serveHosts(mux, api)
-	mux.Handle("POST /v1/pipe", servePipe(api))
+	operations := map[string]http.HandlerFunc{
+		"publish":           publish,
+		"publish-excluding": publish,
+		"unpublish":         verb(maxMany, unlessStalled(api, api.Unpublish)),
+		"publish-objects":   verb(maxMany, unlessStalled(api, api.PublishObjects)),
+		"unpublish-objects": verb(maxMany, unlessStalled(api, api.UnpublishObjects)),
+		"share":             verb(maxShare, unlessStalled(api, api.Share)),
+		"shares":            verb(maxRequest, api.Shares),
+		"hints":             verb(maxRequest, api.Hints),
+		"download":          download(api),
+		"sources":           verb(maxRequest, api.Sources),
+		"exchange":          exchange(api),
+
+		"locate":    verb(maxRequest, api.Locate),
+		"watch":     streamVerb(api.Watch),
+		"route":     verb(maxRequest, api.Route),
+		"multicast": verb(maxRequest, api.Multicast),
+		"nodes":     verb(maxRequest, api.Nodes),
+		"explain":   verb(maxRequest, api.Explain),
+		"pointers":  verb(maxRequest, api.Pointers),
+		"hosts":     verb(maxMany, api.Hosts),
+		"resolve":   verb(maxRequest, api.Resolve),
+		"ping":      verb(maxRequest, api.Ping),
+
+		"status":  verb(maxMany, api.Status),
+		"examine": verb(maxRequest, api.Examine),
+		"reload":  verb(maxRequest, api.Reload),
+		"drain":   verb(maxRequest, api.Drain),
+		"stop":    serveStop(api),
+
+		"invite": verb(maxRequest, api.Invite),
+		"roster": verb(maxRequest, api.Roster),
+		"lock":   verb(maxMany, api.LockOverlay),
+		"cancel": verb(maxRequest, api.Cancel),
+		"remove": verb(maxMany, api.Remove),
+
+		"mirror-list":   verb(maxMany, api.MirrorList),
+		"mirror-remove": verb(maxMany, api.MirrorRemove),
+		"mirror-verify": verb(maxMany, unlessStalled(api, api.MirrorVerify)),
+		"mirror-pull":   verb(maxRequest, unlessStalled(api, api.MirrorPull)),
+
+		"expose":   expose,
+		"unexpose": verb(maxRequest, api.Unexpose),
+		"connect":  streamVerb(api.Connect),
+		"services": verb(maxRequest, api.Services),
+		"pipe":     servePipe(api),
+	}
+	mux := http.NewServeMux()
+	for name, handler := range operations {
+		mux.Handle("POST /v1/"+name, handler)
+	}
 	mux.Handle("GET /v1/objects/{guid}", object(api))
 	return mux
 }

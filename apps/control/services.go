@@ -3,24 +3,10 @@ package control
 import (
 	"cmp"
 	"context"
-	"net/http"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/apps/tunnel"
 )
-
-// ServiceAPI has the operations on services, and watches. Those with an emit function run until ctx
-// is done.
-type ServiceAPI interface {
-	Expose(ctx context.Context, q tunnel.ExposeSpec, emit func(tunnel.Event)) error
-	// Unexpose stops an exposed service, and returns when its connections have ended.
-	Unexpose(ctx context.Context, q UnexposeRequest) (struct{}, error)
-	Connect(ctx context.Context, q tunnel.ConnectSpec, emit func(tunnel.Event)) error
-	Services(ctx context.Context, q ServicesRequest) (ServicesReply, error)
-	Watch(ctx context.Context, q LocateRequest, emit func(WatchEvent)) error
-}
-
-var _ ServiceAPI = (*Client)(nil)
 
 // UnexposeRequest asks to stop an exposed service.
 type UnexposeRequest struct {
@@ -82,37 +68,27 @@ func (q exposeRequest) spec() tunnel.ExposeSpec {
 	return spec
 }
 
-func serveServices(mux *http.ServeMux, api ServiceAPI) {
-	mux.Handle("POST /v1/expose", streamVerb(func(ctx context.Context, q exposeRequest, emit func(tunnel.Event)) error {
-		return api.Expose(ctx, q.spec(), emit)
-	}))
-	mux.Handle("POST /v1/unexpose", verb(maxRequest, api.Unexpose))
-	mux.Handle("POST /v1/connect", streamVerb(api.Connect))
-	mux.Handle("POST /v1/services", verb(maxRequest, api.Services))
-	mux.Handle("POST /v1/watch", streamVerb(api.Watch))
-}
-
-// Expose implements ServiceAPI.
+// Expose implements API.
 func (c *Client) Expose(ctx context.Context, q tunnel.ExposeSpec, emit func(tunnel.Event)) error {
 	return stream(ctx, c, "expose", q, emit)
 }
 
-// Unexpose implements ServiceAPI.
+// Unexpose implements API.
 func (c *Client) Unexpose(ctx context.Context, q UnexposeRequest) (struct{}, error) {
 	return call[struct{}](ctx, c, "unexpose", q)
 }
 
-// Connect implements ServiceAPI.
+// Connect implements API.
 func (c *Client) Connect(ctx context.Context, q tunnel.ConnectSpec, emit func(tunnel.Event)) error {
 	return stream(ctx, c, "connect", q, emit)
 }
 
-// Services implements ServiceAPI.
+// Services implements API.
 func (c *Client) Services(ctx context.Context, q ServicesRequest) (ServicesReply, error) {
 	return call[ServicesReply](ctx, c, "services", q)
 }
 
-// Watch implements ServiceAPI.
+// Watch implements API.
 func (c *Client) Watch(ctx context.Context, q LocateRequest, emit func(WatchEvent)) error {
 	return stream(ctx, c, "watch", q, emit)
 }

@@ -77,7 +77,7 @@ func TestEmptyAllowIsNotOmitted(t *testing.T) {
 }
 
 // echoPiper echoes, and ends its data regularly only for the service "complete".
-type echoPiper struct{}
+type echoPiper struct{ API }
 
 func (echoPiper) Pipe(_ context.Context, q tunnel.ConnectSpec, open func() (net.Conn, error)) error {
 	c, err := open()

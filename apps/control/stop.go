@@ -6,13 +6,6 @@ import (
 	"net/http"
 )
 
-// A Stopper shuts the daemon down.
-type Stopper interface {
-	// Stop begins a graceful shutdown. The daemon calls released once it has released its state
-	// directory.
-	Stop(released func())
-}
-
 // StopReply confirms that the daemon has released its state directory.
 type StopReply struct {
 	Stopped bool `json:"stopped"`
@@ -29,9 +22,9 @@ func (c *Client) Stop(ctx context.Context) (StopReply, error) {
 	return call[StopReply](ctx, c, "stop", struct{}{})
 }
 
-// serveStop returns the handler for Stopper.Stop. It takes the connection from the HTTP server,
+// serveStop returns the handler for API.Stop. It takes the connection from the HTTP server,
 // which is closed before the response is due.
-func serveStop(api Stopper) http.HandlerFunc {
+func serveStop(api API) http.HandlerFunc {
 	return operation(maxRequest, requestContext, func(_ context.Context, w http.ResponseWriter, _ *http.Request, _ struct{}) error {
 		conn, _, err := http.NewResponseController(w).Hijack()
 		if err != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -274,4 +275,12 @@ func (a *api) Status(ctx context.Context, q control.StatusRequest) (control.Stat
 	reply.Host = a.d.hostName()
 	reply.Process = control.CurrentProcess()
 	return reply, nil
+}
+
+// AwaitStall implements control.API.
+func (a *api) AwaitStall(ctx context.Context) error {
+	if err := a.d.store.AwaitStall(ctx); err != nil {
+		return fmt.Errorf("state directory %s: %w", a.d.cfg.State, err)
+	}
+	return nil
 }

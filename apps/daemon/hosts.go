@@ -11,17 +11,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/apps/hostnames"
 )
 
-// Hosts implements control.HostAPI.
+// Hosts implements control.API.
 func (a *api) Hosts(ctx context.Context, q control.HostsRequest) (control.HostsReply, error) {
 	return control.HostsReply{Names: a.d.hosts.Names(ctx, q.IDs), Text: a.d.hosts.Annotate(q.Text)}, nil
 }
 
-// Resolve implements control.HostAPI.
+// Resolve implements control.API.
 func (a *api) Resolve(ctx context.Context, q control.ResolveRequest) (tapestry.ID, error) {
 	return a.d.hosts.Resolve(ctx, q.Name)
 }
 
-// Ping implements control.HostAPI.
+// Ping implements control.API.
 func (a *api) Ping(ctx context.Context, q control.PingRequest) (control.PingReply, error) {
 	reply, err := hostnames.Ping(ctx, a.d.node, q)
 	if errors.Is(err, tapestry.ErrNoRoute) && a.d.hosts.Cached(q.ID) != "" { // It did exist.

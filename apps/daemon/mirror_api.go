@@ -67,23 +67,23 @@ func withMirror[A any](d *Daemon, do func(*mirror.Mirror) (A, error)) (reply A, 
 	return reply, err
 }
 
-// MirrorList implements control.MirrorManager.
+// MirrorList implements control.API.
 func (a *api) MirrorList(ctx context.Context, q control.MirrorSelection) ([]mirror.Entry, error) {
 	return withMirror(a.d, func(m *mirror.Mirror) ([]mirror.Entry, error) { return m.List(ctx, q.Selectors...) })
 }
 
-// MirrorRemove implements control.MirrorManager.
+// MirrorRemove implements control.API.
 func (a *api) MirrorRemove(ctx context.Context, q control.MirrorSelection) (mirror.RemoveReport, error) {
 	return withMirror(a.d, func(m *mirror.Mirror) (mirror.RemoveReport, error) { return m.Remove(ctx, q.Selectors...) })
 }
 
-// MirrorVerify implements control.MirrorManager.
+// MirrorVerify implements control.API.
 func (a *api) MirrorVerify(ctx context.Context, q control.MirrorSelection) (mirror.VerifyReport, error) {
 	progress := func(done, total int64) { reportBytes(ctx, "verifying", done, total) }
 	return withMirror(a.d, func(m *mirror.Mirror) (mirror.VerifyReport, error) { return m.Verify(ctx, progress, q.Selectors...) })
 }
 
-// MirrorPull implements control.MirrorManager.
+// MirrorPull implements control.API.
 func (a *api) MirrorPull(ctx context.Context, q control.MirrorPullRequest) (mirror.PreheatReport, error) {
 	progress := func(nodes []mirror.PreheatResult) {
 		var finished int

@@ -26,7 +26,7 @@ func (g *guard) becomeSigner() error {
 	return stack.Of(g.node).Access.BecomeSigner(g.private.BecomeSigner)
 }
 
-// Roster implements control.RosterAPI.
+// Roster implements control.API.
 func (a *api) Roster(ctx context.Context, q control.RosterRequest) (tapestry.Roster, error) {
 	key, err := optionalKey(q.Key)
 	if err == nil && q.ToSign {
@@ -44,7 +44,7 @@ func (a *api) Roster(ctx context.Context, q control.RosterRequest) (tapestry.Ros
 	return r, err
 }
 
-// LockOverlay implements control.RosterAPI.
+// LockOverlay implements control.API.
 func (a *api) LockOverlay(ctx context.Context, q control.LockRequest) (struct{}, error) {
 	if q.Force {
 		return struct{}{}, a.d.node.ForceLockOverlay(ctx, q.Keep...)
@@ -52,12 +52,12 @@ func (a *api) LockOverlay(ctx context.Context, q control.LockRequest) (struct{},
 	return struct{}{}, a.d.node.LockOverlay(ctx, q.Keep...)
 }
 
-// Cancel implements control.RosterAPI.
+// Cancel implements control.API.
 func (a *api) Cancel(ctx context.Context, q control.CancelRequest) (struct{}, error) {
 	return struct{}{}, a.d.node.CancelInvitation(ctx, q.ID)
 }
 
-// Remove implements control.RosterAPI.
+// Remove implements control.API.
 func (a *api) Remove(ctx context.Context, q control.RemoveRequest) (tapestry.Roster, error) {
 	key, err := optionalKey(q.Key)
 	if err != nil {

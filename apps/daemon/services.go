@@ -46,17 +46,17 @@ func (d *Daemon) logService(e tunnel.Event) {
 	}
 }
 
-// Pipe implements control.Piper.
+// Pipe implements control.API.
 func (a *api) Pipe(ctx context.Context, q tunnel.ConnectSpec, open func() (net.Conn, error)) error {
 	return a.d.forwarder.Pipe(ctx, q, open)
 }
 
-// Expose implements control.ServiceAPI.
+// Expose implements control.API.
 func (a *api) Expose(ctx context.Context, q tunnel.ExposeSpec, emit func(tunnel.Event)) error {
 	return wait(a.d.forwarder.Expose(ctx, q, emit))
 }
 
-// Connect implements control.ServiceAPI.
+// Connect implements control.API.
 func (a *api) Connect(ctx context.Context, q tunnel.ConnectSpec, emit func(tunnel.Event)) error {
 	return wait(a.d.forwarder.Connect(ctx, q, emit))
 }
@@ -68,7 +68,7 @@ func wait(done <-chan struct{}, err error) error {
 	return err
 }
 
-// Unexpose implements control.ServiceAPI.
+// Unexpose implements control.API.
 func (a *api) Unexpose(_ context.Context, q control.UnexposeRequest) (struct{}, error) {
 	if q.Backend == "" {
 		a.d.forwarder.Unexpose(q.Name)
@@ -78,7 +78,7 @@ func (a *api) Unexpose(_ context.Context, q control.UnexposeRequest) (struct{}, 
 	return struct{}{}, nil
 }
 
-// Services implements control.ServiceAPI.
+// Services implements control.API.
 func (a *api) Services(ctx context.Context, q control.ServicesRequest) (reply control.ServicesReply, err error) {
 	for _, name := range q.Names {
 		if _, err := endpoint.CanonicalName(name); err != nil {
@@ -133,7 +133,7 @@ func (d *Daemon) inspectService(ctx context.Context, name string) control.Servic
 	return s
 }
 
-// Watch implements control.ServiceAPI.
+// Watch implements control.API.
 func (a *api) Watch(ctx context.Context, q control.LocateRequest, emit func(control.WatchEvent)) (last error) {
 	for replicas, err := range a.d.node.WatchObject(ctx, q.GUID, q.App, locateOptions(q)...) {
 		last = err

@@ -40,7 +40,7 @@ func (d *Daemon) openSocket() error {
 	if d.cfg.Socket == "" {
 		d.control.state = d.cfg.State
 	}
-	d.control.server.Handler = control.Serve(stallAPI{d.api(), d.store.AwaitStall})
+	d.control.server.Handler = control.Serve(d.api())
 	err := d.writes.writeOrRetry("the control socket", d.control.serve)
 	if err != nil {
 		return fmt.Errorf("control socket: %w", err)

@@ -11,7 +11,7 @@ type stopRequests struct {
 	released bool
 }
 
-// Stop implements control.Stopper.
+// Stop implements control.API.
 func (a *api) Stop(released func()) {
 	s := &a.d.stops
 	s.mu.Lock()
