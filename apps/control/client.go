@@ -38,31 +38,24 @@ func NewClient(path string, timeout time.Duration) *Client {
 }
 
 // Publish asks the daemon to publish files.
+//
+// A request with exclusions uses an operation of its own, because a daemon of release 0.10.0 ignores
+// the unknown fields of a PublishRequest, and would publish the excluded files.
 func (c *Client) Publish(ctx context.Context, q PublishRequest) (PublishReply, error) {
+	name := "publish"
 	for _, patterns := range q.Exclude { // unordered: any pattern selects the operation
 		if len(patterns) > 0 {
-			return c.publishExcluding(ctx, q)
+			name = "publish-excluding"
 		}
 	}
-	return c.publish(ctx, "publish", q)
-}
-
-func (c *Client) publish(ctx context.Context, name string, q PublishRequest) (PublishReply, error) {
 	sent, err := call[publishReplyJSON](ctx, c, name, q)
+	if name != "publish" && errors.Is(err, ErrOldDaemon) {
+		err = fmt.Errorf("--exclude: %w", err)
+	}
 	if err != nil {
 		return PublishReply{}, err
 	}
 	return sent.decode()
-}
-
-// publishExcluding uses an operation of its own, because a daemon of release 0.10.0 ignores the
-// unknown fields of a PublishRequest, and would publish the excluded files.
-func (c *Client) publishExcluding(ctx context.Context, q PublishRequest) (PublishReply, error) {
-	reply, err := c.publish(ctx, "publish-excluding", q)
-	if errors.Is(err, ErrOldDaemon) {
-		err = fmt.Errorf("--exclude: %w", err)
-	}
-	return reply, err
 }
 
 // Unpublish asks the daemon to withdraw objects.
@@ -181,6 +174,15 @@ func newRequest(ctx context.Context, name string, q any) (*http.Request, error) 
 	return http.NewRequestWithContext(ctx, http.MethodPost, url(name), bytes.NewReader(body))
 }
 
+// post sends q to the operation name.
+func (c *Client) post(ctx context.Context, name string, q any) (*http.Response, error) {
+	r, err := newRequest(ctx, name, q)
+	if err != nil {
+		return nil, err
+	}
+	return c.send(r)
+}
+
 // call sends one request and decodes the reply.
 func call[A any](ctx context.Context, c *Client, name string, q any) (a A, err error) {
 	if c.timeout > 0 {
@@ -188,11 +190,7 @@ func call[A any](ctx context.Context, c *Client, name string, q any) (a A, err e
 		ctx, cancel = context.WithTimeout(ctx, c.timeout+grace)
 		defer cancel()
 	}
-	r, err := newRequest(ctx, name, q)
-	if err != nil {
-		return a, err
-	}
-	response, err := c.send(r)
+	response, err := c.post(ctx, name, q)
 	if err != nil {
 		return a, err
 	}

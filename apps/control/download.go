@@ -147,11 +147,7 @@ var ErrOldDaemon = errors.New("the daemon is older than this command: update and
 func (c *Client) Download(ctx context.Context, q DownloadRequest, emit func(Frame) error) error {
 	watched, stop := c.whileResponsive(ctx)
 	defer stop()
-	r, err := newRequest(watched, "download", q)
-	if err != nil {
-		return err
-	}
-	response, err := c.send(r)
+	response, err := c.post(watched, "download", q)
 	if err != nil {
 		return err
 	}

@@ -46,11 +46,7 @@ func (c *Client) Sources(ctx context.Context, q SourcesRequest) (SourcesReply, e
 
 // Exchange implements Exchanger. The client's timeout limits only the time without any data.
 func (c *Client) Exchange(ctx context.Context, q ExchangeRequest) (io.ReadCloser, error) {
-	r, err := newRequest(ctx, "exchange", q)
-	if err != nil {
-		return nil, err
-	}
-	response, err := c.send(r)
+	response, err := c.post(ctx, "exchange", q)
 	if err != nil {
 		return nil, err
 	}

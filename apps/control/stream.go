@@ -54,11 +54,7 @@ const streamWriteTimeout = 2 * time.Second
 
 // stream runs a streaming operation until it fails or ctx is done, in which case it returns nil.
 func stream[A any](ctx context.Context, c *Client, name string, q any, emit func(A)) error {
-	r, err := newRequest(ctx, name, q)
-	if err != nil {
-		return err
-	}
-	response, err := c.send(r)
+	response, err := c.post(ctx, name, q)
 	if err == nil {
 		defer response.Body.Close()
 		err = readStream(json.NewDecoder(response.Body), emit)
