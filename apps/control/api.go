@@ -51,7 +51,7 @@ type API interface {
 	// must close the reader.
 	Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, Fetched, error)
 
-	// Hosts returns host names. Other replies leave their Host fields for the caller to fill in from it.
+	// Hosts returns host names. Other replies leave their Host fields for the caller to fill in.
 	Hosts(ctx context.Context, q HostsRequest) (HostsReply, error)
 	// Resolve returns the node with the given host name or shortened node ID.
 	Resolve(ctx context.Context, q ResolveRequest) (tapestry.ID, error)
@@ -133,9 +133,9 @@ type ObjectsRequest struct {
 
 // ObjectsReply counts the objects for which the request succeeded and lists those that failed.
 type ObjectsReply struct {
-	Done   int              `json:"done"`
-	Failed []ObjectsFailure `json:"failed"` // at most tapestry.MaxFailures
-	More   int              `json:"more"`   // number of failures omitted from Failed
+	Done   int                `json:"done"`
+	Failed []tapestry.Failure `json:"failed"` // at most tapestry.MaxFailures
+	More   int                `json:"more"`   // number of failures omitted from Failed
 	// Missing is the number of objects in Done that were to be withdrawn, but were not published.
 	Missing int `json:"missing,omitempty"`
 	tapestry.Cost
@@ -143,12 +143,6 @@ type ObjectsReply struct {
 
 // DrainRequest asks the daemon to withdraw all objects but keep routing.
 type DrainRequest struct{}
-
-// ObjectsFailure describes an object for which the request failed.
-type ObjectsFailure struct {
-	GUID   tapestry.GUID `json:"guid"`
-	Reason string        `json:"reason"`
-}
 
 // UnpublishRequest asks to withdraw objects and to stop serving individual files. A file's object
 // is withdrawn unless another published file has the same content.

@@ -1,5 +1,7 @@
 package control
 
+import "github.com/tapestry-dolr/tapestry/internal/p2p/dialback"
+
 // ExamineRequest asks for the readings that tapestry doctor checks in addition to the status.
 type ExamineRequest struct{}
 
@@ -56,8 +58,4 @@ type Member struct {
 }
 
 // Tried is the result of dialing an address.
-type Tried struct {
-	Addr    string `json:"addr"`
-	Failure string `json:"failure,omitempty"` // empty if the dial succeeded
-	MTU     int    `json:"mtu,omitempty"`     // path MTU in bytes after a failure; 0 if unknown
-}
+type Tried = dialback.Tried

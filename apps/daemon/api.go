@@ -58,15 +58,15 @@ func (a *api) credentials() []string {
 // PublishObjects publishes objects that are not files. The node journals them and republishes them
 // after a restart.
 func (a *api) PublishObjects(ctx context.Context, q control.ObjectsRequest) (control.ObjectsReply, error) {
-	return runBulk(q, func(count func(tapestry.GUID, error)) (control.ObjectsReply, []tapestry.Failure, error) {
+	return runBulk(q, func(count func(tapestry.GUID, error)) (control.ObjectsReply, error) {
 		r, err := a.d.node.PublishObjects(ctx, q.App, slices.Values(q.GUIDs), tapestry.OnEach(count))
-		return control.ObjectsReply{Done: r.Placed, More: r.More, Cost: r.Cost}, r.Failed, err
+		return control.ObjectsReply{Done: r.Placed, Failed: r.Failed, More: r.More, Cost: r.Cost}, err
 	})
 }
 
 // UnpublishObjects withdraws objects that were published with PublishObjects.
 func (a *api) UnpublishObjects(ctx context.Context, q control.ObjectsRequest) (control.ObjectsReply, error) {
-	return runBulk(q, func(count func(tapestry.GUID, error)) (control.ObjectsReply, []tapestry.Failure, error) {
+	return runBulk(q, func(count func(tapestry.GUID, error)) (control.ObjectsReply, error) {
 		missing := stack.Of(a.d.node).Stores.CountUnpublished(ctx, string(q.App), q.GUIDs)
 		journaled := 0
 		r, err := a.d.node.UnpublishObjects(ctx, q.App, slices.Values(q.GUIDs), tapestry.OnEach(func(g tapestry.GUID, err error) {
@@ -77,45 +77,42 @@ func (a *api) UnpublishObjects(ctx context.Context, q control.ObjectsRequest) (c
 		if err != nil && journaled == len(q.GUIDs) {
 			r, err = tapestry.UnpublishReport{Withdrawn: len(q.GUIDs)}, nil
 		}
-		return control.ObjectsReply{Done: r.Withdrawn, Missing: min(missing, r.Withdrawn), More: r.More, Cost: r.Cost}, r.Failed, err
+		return control.ObjectsReply{Done: r.Withdrawn, Missing: min(missing, r.Withdrawn), Failed: r.Failed, More: r.More, Cost: r.Cost}, err
 	})
 }
 
 // runBulk runs a bulk operation and accounts for every object of the request. Objects that the
 // operation did not reach before it failed or timed out count as failed.
-func runBulk(q control.ObjectsRequest, do func(count func(tapestry.GUID, error)) (control.ObjectsReply, []tapestry.Failure, error)) (control.ObjectsReply, error) {
+func runBulk(q control.ObjectsRequest, do func(count func(tapestry.GUID, error)) (control.ObjectsReply, error)) (control.ObjectsReply, error) {
 	if q.App == content.App {
 		return control.ObjectsReply{}, control.Errorf(control.BadRequest, "the application %s is reserved for files that the daemon serves", q.App)
 	}
 	tried := 0 // The operation reports on every object that it has read, so these are the first.
-	reply, failed, err := do(func(tapestry.GUID, error) { tried++ })
+	reply, err := do(func(tapestry.GUID, error) { tried++ })
 	for _, g := range q.GUIDs[tried:] {
-		if len(failed) < tapestry.MaxFailures {
-			failed = append(failed, tapestry.Failure{GUID: g, Reason: err.Error(), Err: err})
+		if len(reply.Failed) < tapestry.MaxFailures {
+			reply.Failed = append(reply.Failed, tapestry.Failure{GUID: g, Reason: err.Error(), Err: err})
 		} else {
 			reply.More++
 		}
 	}
-	return objectsReply(reply, failed, err)
+	return objectsReply(reply, err)
 }
 
 // Drain withdraws all objects until the daemon is restarted.
 func (a *api) Drain(ctx context.Context, _ control.DrainRequest) (control.ObjectsReply, error) {
 	r, err := a.d.node.Drain(ctx, control.ReportProgress(ctx, "withdrawing", a.d.node.Status().Published, nil))
-	return objectsReply(control.ObjectsReply{Done: r.Withdrawn, More: r.More, Cost: r.Cost}, r.Failed, err)
+	return objectsReply(control.ObjectsReply{Done: r.Withdrawn, Failed: r.Failed, More: r.More, Cost: r.Cost}, err)
 }
 
-// objectsReply adds the failures to reply. If no object succeeded, it returns the first error.
-func objectsReply(reply control.ObjectsReply, failed []tapestry.Failure, err error) (control.ObjectsReply, error) {
-	reply.Failed = []control.ObjectsFailure{}
-	for _, f := range failed {
-		reply.Failed = append(reply.Failed, control.ObjectsFailure{GUID: f.GUID, Reason: f.Reason})
-	}
+// objectsReply returns reply, and the first error if no object succeeded.
+func objectsReply(reply control.ObjectsReply, err error) (control.ObjectsReply, error) {
+	reply.Failed = append([]tapestry.Failure{}, reply.Failed...) // not null in JSON
 	if err == nil || reply.Done > 0 {
 		return reply, nil
 	}
-	if len(failed) > 0 {
-		err = failed[0].Err
+	if len(reply.Failed) > 0 {
+		err = reply.Failed[0].Err
 	}
 	if op, ok := errors.AsType[*tapestry.OpError](err); ok {
 		err = op.Err

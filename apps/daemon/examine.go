@@ -206,7 +206,7 @@ func memberOf(p peer.ID, r dialback.Report, announced []multiaddr.Multiaddr) con
 	for _, a := range announced {
 		i := slices.IndexFunc(r.Tried, func(t dialback.Tried) bool { return t.Addr == a.String() })
 		if i >= 0 && (addrs.IP(a).String() == r.SeenAs || r.Tried[i].Failure == "") {
-			m.Tried = append(m.Tried, control.Tried(r.Tried[i]))
+			m.Tried = append(m.Tried, r.Tried[i])
 		}
 	}
 	return m

@@ -43,7 +43,7 @@ func (d *Daemon) mirrorStatus() *control.MirrorStatus {
 		status.Saved = 1 - float64(s.OriginBytes)/float64(s.ServedBytes)
 	}
 	for _, f := range s.Unreachable {
-		status.Unreachable = append(status.Unreachable, control.UnreachableOrigin{Host: f.Host, Error: f.Error, Since: f.Since})
+		status.Unreachable = append(status.Unreachable, control.UnreachableOrigin(f))
 	}
 	return status
 }

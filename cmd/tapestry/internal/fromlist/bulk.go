@@ -28,7 +28,7 @@ type Operation struct {
 // returns an error unless every line was valid and every object succeeded.
 func Run(ui *termui.UI, in io.Reader, op Operation) error {
 	began, bar := time.Now(), ui.NewBar()
-	s := &sender{lines: newLineReader(in, ui.Err, op.Source, ChunkSize), do: op.Send, report: report{Failed: []control.ObjectsFailure{}}}
+	s := &sender{lines: newLineReader(in, ui.Err, op.Source, ChunkSize), do: op.Send, report: report{Failed: []tapestry.Failure{}}}
 	s.show = func() { bar.Advance(op.Verb, s.report.total(), 0) }
 	stopped := s.run()
 	bar.Clear()

@@ -10,11 +10,11 @@ import (
 
 // report counts the outcomes for the objects of a stream.
 type report struct {
-	Done    int                      `json:"done"`
-	Failed  []control.ObjectsFailure `json:"failed"`            // at most tapestry.MaxFailures
-	More    int                      `json:"more"`              // number of failures omitted from Failed
-	Missing int                      `json:"missing,omitempty"` // objects of Done that were not published
-	Invalid int                      `json:"invalid"`
+	Done    int                `json:"done"`
+	Failed  []tapestry.Failure `json:"failed"`            // at most tapestry.MaxFailures
+	More    int                `json:"more"`              // number of failures omitted from Failed
+	Missing int                `json:"missing,omitempty"` // objects of Done that were not published
+	Invalid int                `json:"invalid"`
 	tapestry.Cost
 	WallS float64 `json:"wall_s"`
 }
@@ -37,7 +37,7 @@ func (r *report) add(a control.ObjectsReply, objects int) {
 func (r *report) fail(guids []tapestry.GUID, reason string) {
 	var a control.ObjectsReply
 	for _, g := range guids[:min(len(guids), tapestry.MaxFailures-len(r.Failed))] {
-		a.Failed = append(a.Failed, control.ObjectsFailure{GUID: g, Reason: reason})
+		a.Failed = append(a.Failed, tapestry.Failure{GUID: g, Reason: reason})
 	}
 	r.add(a, len(guids))
 }
