@@ -246,7 +246,7 @@ func TestDeletedStateIsNamedAndRestored(t *testing.T) {
 	id := d.ID()
 	secret := must(os.ReadFile("dir/secret"))
 	must(0, errors.Join(os.RemoveAll("dir"), d.keepLockAndSocket()))
-	if _, err := state.Lock("dir"); !errors.Is(err, ErrLocked) {
+	if _, err := state.Lock("dir"); !errors.Is(err, state.ErrLocked) {
 		t.Errorf("a second lock: %v", err)
 	}
 	client := control.NewClient(d.cfg.ControlSocket(), 0)

@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/admission"
 	"github.com/tapestry-dolr/tapestry/apps/config"
 	"github.com/tapestry-dolr/tapestry/apps/control"
+	"github.com/tapestry-dolr/tapestry/internal/state"
 	"github.com/tapestry-dolr/tapestry/internal/test/ostest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
@@ -110,7 +111,7 @@ func (h *advisedHost) admit(serial uint64, validity time.Duration) string {
 	if h.d != nil {
 		self = h.d.Peer()
 	} else {
-		self = must(peer.IDFromPrivateKey(must(CreateKey(h.path("state")))))
+		self = must(peer.IDFromPrivateKey(must(state.CreateKey(h.path("state")))))
 	}
 	c := admission.Certificate{Network: tapestry.DefaultNetwork, Peer: self, Serial: serial, Until: time.Now().Add(validity)}
 	return fmt.Sprintf("operator: %s\ncertificate_file: %s", testPeer(0), h.file("certificate", must(c.Sign(p2ptest.Key(1, 0)))))
@@ -236,7 +237,7 @@ func TestAdviceAboutOtherHosts(t *testing.T) {
 		"copied key": func(a, b *advisedHost) {
 			seed := newAdvisedHost(a.T).run().seed()
 			a.run(seed)
-			must(CreateKey(b.path("state")))
+			must(state.CreateKey(b.path("state")))
 			b.file("state/key", string(must(os.ReadFile(a.path("state/key")))))
 			b.launch(seed)
 			a.expect("duplicate_key", "delete the key")

@@ -15,6 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/apps/control"
 	"github.com/tapestry-dolr/tapestry/internal/base/health"
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/state"
 	"github.com/tapestry-dolr/tapestry/internal/test/ostest"
 )
 
@@ -57,7 +58,7 @@ func (o *operator) look() { o.d.health.Conditions(0) }
 
 func (o *operator) replaceKey() {
 	other := o.TempDir()
-	must(CreateKey(other))
+	must(state.CreateKey(other))
 	must(0, os.Rename(filepath.Join(other, "key"), "state/key"))
 }
 

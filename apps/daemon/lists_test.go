@@ -17,6 +17,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/admission"
 	"github.com/tapestry-dolr/tapestry/apps/control"
+	"github.com/tapestry-dolr/tapestry/internal/state"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
@@ -32,7 +33,7 @@ func testPeer(i int) peer.ID { return must(peer.IDFromPrivateKey(p2ptest.Key(1, 
 // certify saves a certificate for the daemon in the working directory, and returns the settings
 // that require certificates.
 func certify(t *testing.T) string {
-	self := must(peer.IDFromPrivateKey(must(CreateKey("."))))
+	self := must(peer.IDFromPrivateKey(must(state.CreateKey("."))))
 	c := admission.Certificate{Network: tapestry.DefaultNetwork, Peer: self, Serial: 99, Until: time.Now().AddDate(1, 0, 0)}
 	saveFile(t, "certificate", must(c.Sign(p2ptest.Key(1, 0))))
 	return fmt.Sprintf("operator: %s\ncertificate_file: certificate\n", testPeer(0))

@@ -167,7 +167,7 @@ func (f *fixture) withNode(t *testing.T, network *p2ptest.Net, check func(*tapes
 	store := must(state.OpenStore(f.state, func(error) {}))(t)
 	defer store.Close()
 	h := network.Host(func(cfg *libp2p.Config) (err error) {
-		cfg.PeerKey, err = daemon.ReadKey(f.state)
+		cfg.PeerKey, err = state.ReadKey(f.state)
 		return err
 	})
 	defer h.Close()

@@ -6,33 +6,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/crypto"
-
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/apps/config"
 	"github.com/tapestry-dolr/tapestry/internal/base/health"
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/records"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 	"github.com/tapestry-dolr/tapestry/internal/state/ldbstore"
 )
-
-// ErrLocked means that another daemon or program is using the state directory.
-var ErrLocked = state.ErrLocked
-
-// ErrNoKey means that the state directory has no key because no daemon has run there yet.
-var ErrNoKey = state.ErrNoKey
-
-// ReadKey reads the node's private key from the state directory dir.
-func ReadKey(dir string) (crypto.PrivKey, error) { return state.ReadKey(dir) }
-
-// CreateKey is like ReadKey, but creates the state directory and the key if they are missing.
-func CreateKey(dir string) (crypto.PrivKey, error) {
-	if dir == "" {
-		return nil, config.ErrNoState
-	}
-	return state.CreateKey(dir)
-}
 
 // StoreConditions reads the datastore of a daemon that is not running, and reports its damage.
 func StoreConditions(dir string) []health.Condition {

@@ -20,8 +20,8 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/apps/config"
 	"github.com/tapestry-dolr/tapestry/apps/control"
-	"github.com/tapestry-dolr/tapestry/apps/daemon"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+	"github.com/tapestry-dolr/tapestry/internal/state"
 	"github.com/tapestry-dolr/tapestry/internal/test/ostest"
 )
 
@@ -37,7 +37,7 @@ func TestExitCode(t *testing.T) {
 		context.Canceled:                  exitError,
 		tapestry.ErrNoRoute:               exitError,
 		tapestry.ErrOption:                exitUsage,
-		daemon.ErrLocked:                  exitError,
+		state.ErrLocked:                   exitError,
 		&control.Error{Code: "no_daemon"}: exitNoDaemon,
 		&control.Error{Code: "not_found"}: exitNotFound,
 		partialError{&control.Error{Code: control.Unknown}}: exitTimeout,

@@ -22,6 +22,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/logtap"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/base/localpath"
+	"github.com/tapestry-dolr/tapestry/internal/state"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
@@ -117,7 +118,7 @@ func (c *cli) serve(ctx context.Context, cmd *cobra.Command, hangups <-chan os.S
 		Stop:      stop,
 	}
 	d, err := interruptible(ctx, abandonTimeout, func() (*daemon.Daemon, error) { return daemon.Start(cfg, options) })
-	if errors.Is(err, daemon.ErrLocked) {
+	if errors.Is(err, state.ErrLocked) {
 		c.stateFlag = " --socket " + localpath.ShellWord(runningSocket(cfg)) // A config file may have selected it.
 		return lockedError{err, lockHolder(ctx, cfg)}
 	}

@@ -9,10 +9,10 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/apps/config"
 	"github.com/tapestry-dolr/tapestry/apps/control"
-	"github.com/tapestry-dolr/tapestry/apps/daemon"
+	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
-// A lockedError is a daemon.ErrLocked, with the process that holds the lock if that is known.
+// A lockedError is a state.ErrLocked, with the process that holds the lock if that is known.
 type lockedError struct {
 	error
 	holder control.ProcessID
@@ -31,7 +31,7 @@ func (e lockedError) hint() string {
 // lockHolder queries the daemon that runs in cfg.State for its process. Unlike a PID file, the
 // response cannot be stale.
 func lockHolder(ctx context.Context, cfg config.Config) (unknown control.ProcessID) {
-	key, err := daemon.ReadKey(cfg.State)
+	key, err := state.ReadKey(cfg.State)
 	if err != nil {
 		return unknown
 	}

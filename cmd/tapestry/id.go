@@ -10,8 +10,8 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/apps/config"
-	"github.com/tapestry-dolr/tapestry/apps/daemon"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
 func (c *cli) id() *cobra.Command {
@@ -50,12 +50,15 @@ creates the state directory's key if necessary.`,
 // service if other commands would talk to that, and otherwise a new one.
 func keyOf(cfg config.Config) (crypto.PrivKey, error) {
 	if cfg.State != "" {
-		if key, err := daemon.ReadKey(cfg.State); !errors.Is(err, daemon.ErrNoKey) {
+		if key, err := state.ReadKey(cfg.State); !errors.Is(err, state.ErrNoKey) {
 			return key, err
 		}
 	}
 	if selectSocket(cfg, defaultState(), serviceState) != cfg.ControlSocket() {
-		return daemon.ReadKey(serviceState)
+		return state.ReadKey(serviceState)
 	}
-	return daemon.CreateKey(cfg.State)
+	if cfg.State == "" {
+		return nil, config.ErrNoState
+	}
+	return state.CreateKey(cfg.State)
 }
