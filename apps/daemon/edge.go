@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -106,11 +105,7 @@ func (e *edge) withShutdown(h http.Handler) http.Handler {
 			h.ServeHTTP(w, r)
 			return
 		}
-		w.Header().Set("Content-Type", "application/json")
-		w.Header().Set("Cache-Control", "no-store")
-		w.WriteHeader(http.StatusServiceUnavailable)
-		// A write error means that the client has disconnected.
-		_ = json.NewEncoder(w).Encode(delegated.Readiness{State: "leaving", Reasons: []string{"the daemon is shutting down"}})
+		writeReadiness(w, delegated.Readiness{State: "leaving", Reasons: []string{"the daemon is shutting down"}}, nil)
 	})
 }
 

@@ -43,3 +43,12 @@ func (g *guard) adopt(p *plan, cfg *config.Config, log *slog.Logger, writes retr
 	g.secrets.Store(&p.secrets)
 	g.secretCount.Store(int32(len(p.private.Secrets)))
 }
+
+// persist is like retriedWrites.writeOrRetry, but holds g.reloadMu during each attempt.
+func (g *guard) persist(what string, write func() error) error {
+	return g.writes.writeOrRetry(what, func() error {
+		g.reloadMu.Lock()
+		defer g.reloadMu.Unlock()
+		return write()
+	})
+}

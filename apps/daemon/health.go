@@ -67,15 +67,21 @@ func (d *Daemon) serveReadiness(w http.ResponseWriter, _ *http.Request) {
 	for _, c := range all {
 		summaries = append(summaries, conditionSummary{c.Kind, c.Severity, c.Since})
 	}
+	writeReadiness(w, delegated.Readiness{Ready: len(reasons) == 0, State: s.State, Reasons: reasons}, summaries)
+}
+
+// writeReadiness writes the response of /readyz.
+func writeReadiness(w http.ResponseWriter, r delegated.Readiness, conditions []conditionSummary) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
-	if len(reasons) > 0 {
+	if !r.Ready {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
-	_ = json.NewEncoder(w).Encode(struct { // It fails only if the client has disconnected.
+	// A write error means that the client has disconnected.
+	_ = json.NewEncoder(w).Encode(struct {
 		delegated.Readiness
 		Conditions []conditionSummary `json:"conditions,omitempty"`
-	}{delegated.Readiness{Ready: len(reasons) == 0, State: s.State, Reasons: reasons}, summaries})
+	}{r, conditions})
 }
 
 // A conditionCollector counts conditions. Subjects are not labels, because peers and clients

@@ -172,9 +172,7 @@ func (g *guard) savePrivateOverlay() error {
 // confirmToken persists a new token after the daemon has joined with it. That can wait for disk
 // space, because the state directory already belongs to a private overlay.
 func (g *guard) confirmToken() error {
-	return g.writes.writeOrRetry("the token", func() error {
-		g.reloadMu.Lock()
-		defer g.reloadMu.Unlock()
+	return g.persist("the token", func() error {
 		if !g.private.Unconfirmed {
 			return nil
 		}
@@ -197,11 +195,7 @@ func (g *guard) saveRotation() error {
 }
 
 func (g *guard) saveOverlayInfo() error {
-	return g.writes.writeOrRetry(state.OverlayFile, func() error {
-		g.reloadMu.Lock()
-		defer g.reloadMu.Unlock()
-		return g.private.SaveInfo()
-	})
+	return g.persist(state.OverlayFile, g.private.SaveInfo)
 }
 
 // discardToken deletes a new token that the overlay has rejected, if it has been stored.

@@ -60,9 +60,7 @@ func (g *guard) recordNewLists(former accessLists) {
 
 func (g *guard) saveRecord(run state.LastRun) error {
 	g.record.Store(&run)
-	return g.writes.writeOrRetry("the record of access restrictions", func() error {
-		g.reloadMu.Lock()
-		defer g.reloadMu.Unlock()
+	return g.persist("the record of access restrictions", func() error {
 		return g.record.Load().Save(g.cfg.State) // A retry must not undo a later reload.
 	})
 }

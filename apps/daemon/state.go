@@ -68,11 +68,7 @@ func (d *Daemon) openStore() (err error) {
 		d.log.Warn(state.OverlayFile+" was lost: the daemon stays in the network of its datastore", "network", d.cfg.Network)
 		save = d.guard.private.SaveInfo
 	}
-	return d.writes.writeOrRetry("the state directory", func() error {
-		d.guard.reloadMu.Lock()
-		defer d.guard.reloadMu.Unlock()
-		return save()
-	})
+	return d.guard.persist("the state directory", save)
 }
 
 // inheritNeighbors keeps a daemon with a new key in the overlay of its state directory. Seeds and a

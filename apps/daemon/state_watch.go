@@ -24,10 +24,9 @@ func (d *Daemon) watchState() error {
 	d.health.Register("state directory", func() []health.Condition {
 		all := d.deletionConditions()
 		if err := failure.Load(); err != nil && *err != nil {
-			all = append(all, health.Condition{
-				Kind: "state_deleted", Subject: "lock", Severity: health.Error,
-				Text: "the lock or the control socket is gone, and cannot be created: " + (*err).Error(), Fix: "restart the daemon",
-			})
+			all = append(all, stateDeleted("lock",
+				"the lock or the control socket is gone, and cannot be created: "+(*err).Error(),
+				"restart the daemon"))
 		}
 		return all
 	})
@@ -57,31 +56,24 @@ func (d *Daemon) deletionConditions() (all []health.Condition) {
 		d.inventory.ForgetSecret()
 	}
 	if names := d.inventory.Missing(); len(names) > 0 {
-		all = append(all, health.Condition{
-			Kind: "state_deleted", Severity: health.Error,
-			Text: "files that the next start needs have been deleted from " + d.cfg.State + ": " + strings.Join(names, ", "),
-			Fix:  "tapestry reload     # writes them again",
-		})
+		all = append(all, stateDeleted("",
+			"files that the next start needs have been deleted from "+d.cfg.State+": "+strings.Join(names, ", "),
+			"tapestry reload     # writes them again"))
 	}
 	if d.inventory.HasOtherKey() {
-		all = append(all, health.Condition{
-			Kind: "state_deleted", Subject: "key", Severity: health.Error,
-			Text: "the key in " + d.cfg.State + " has been replaced, so a restart gives the node another identity",
-			Fix:  "unless that is intended, delete the file key, and run tapestry reload",
-		})
+		all = append(all, stateDeleted("key",
+			"the key in "+d.cfg.State+" has been replaced, so a restart gives the node another identity",
+			"unless that is intended, delete the file key, and run tapestry reload"))
 	}
 	if d.inventory.HasLostFolders() {
-		all = append(all, health.Condition{
-			Kind: "state_deleted", Subject: "folders", Severity: health.Error,
-			Text: "the lists of the shared folders have been deleted from " + d.cfg.State, Fix: "restart the daemon, and share the folders again",
-		})
+		all = append(all, stateDeleted("folders",
+			"the lists of the shared folders have been deleted from "+d.cfg.State,
+			"restart the daemon, and share the folders again"))
 	}
 	if d.inventory.HasLostStore() {
-		all = append(all, health.Condition{
-			Kind: "state_deleted", Subject: "datastore", Severity: health.Error,
-			Text: "the datastore has been deleted, so a restart forgets what the daemon publishes: " + state.StorePath(d.cfg.State),
-			Fix:  "save the output of tapestry objects, restart the daemon, and publish again",
-		})
+		all = append(all, stateDeleted("datastore",
+			"the datastore has been deleted, so a restart forgets what the daemon publishes: "+state.StorePath(d.cfg.State),
+			"save the output of tapestry objects, restart the daemon, and publish again"))
 	}
 	return all
 }
@@ -99,4 +91,9 @@ func (d *Daemon) restoreState(cfg config.Config) []string {
 		d.log.Warn("restored deleted files of the state directory", "files", names)
 	}
 	return names
+}
+
+// stateDeleted returns the condition for a missing part of the state directory.
+func stateDeleted(subject, text, fix string) health.Condition {
+	return health.Condition{Kind: "state_deleted", Subject: subject, Severity: health.Error, Text: text, Fix: fix}
 }

@@ -76,7 +76,7 @@ func newExporter(ctx context.Context, where string) (trace.SpanExporter, error) 
 	default:
 		return nil, fmt.Errorf("%q: want otlp, console or none", where)
 	}
-	switch protocol := cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), os.Getenv("OTEL_EXPORTER_OTLP_PROTOCOL"), "http/protobuf"); protocol {
+	switch protocol := otlpProtocol(); protocol {
 	case "grpc":
 		return otlptracegrpc.New(ctx)
 	case "http/protobuf":
@@ -84,6 +84,11 @@ func newExporter(ctx context.Context, where string) (trace.SpanExporter, error) 
 	default:
 		return nil, fmt.Errorf("protocol %q: want http/protobuf or grpc", protocol)
 	}
+}
+
+// otlpProtocol returns the protocol that the environment selects for traces.
+func otlpProtocol() string {
+	return cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), os.Getenv("OTEL_EXPORTER_OTLP_PROTOCOL"), "http/protobuf")
 }
 
 // fixOTelEnv adjusts the OTEL_* variables where the Go SDK deviates from the specification: it
@@ -98,7 +103,7 @@ func (d *Daemon) fixOTelEnv() {
 	}
 	if os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT") == "" && os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") == "" {
 		endpoint := "http://localhost:4318"
-		if cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), os.Getenv("OTEL_EXPORTER_OTLP_PROTOCOL")) == "grpc" {
+		if otlpProtocol() == "grpc" {
 			endpoint = "http://localhost:4317"
 		}
 		os.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint)
