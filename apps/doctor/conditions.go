@@ -51,11 +51,11 @@ func state(s control.StatusReply) (all []Finding) {
 	if Faults(all) > 0 {
 		return all
 	}
-	return slices.Insert(all, 0, Finding{Check: "daemon", State: OK, Text: fmt.Sprintf("%s, %s", s.Node.State, count(s.Node.Links, "link"))})
+	return slices.Insert(all, 0, finding("daemon", OK, fmt.Sprintf("%s, %s", s.Node.State, count(s.Node.Links, "link"))))
 }
 
 func findingOf(c health.Condition) Finding {
-	f := Finding{Check: "daemon", State: Wrong, Text: c.String()}
+	f := finding("daemon", Wrong, c.String())
 	if part, _, _ := strings.Cut(c.Kind, "_"); part == "access" || part == "mirror" {
 		f.Check = part
 	}

@@ -45,13 +45,17 @@ type Finding struct {
 	Fix   []string `json:"fix,omitempty"` // commands to run, or lines to add to a file
 }
 
+func finding(check string, state State, text string, fix ...string) Finding {
+	return Finding{Check: check, State: state, Text: text, Fix: fix}
+}
+
 // Judge runs all checks. A check yields one finding per problem, so it may yield several.
 func Judge(r Readings) (all []Finding) {
 	d := r.Daemon
 	if d == nil {
-		all = append(all, Finding{"daemon", Unknown, "not running, so only this host is checked", []string{
+		all = append(all, finding("daemon", Unknown, "not running, so only this host is checked",
 			"sudo systemctl start tapestry     # or however this daemon is started",
-		}})
+		))
 		for _, c := range r.Stopped {
 			all = append(all, findingOf(c))
 		}
@@ -63,7 +67,7 @@ func Judge(r Readings) (all []Finding) {
 	all = append(all, versions(*d)...)
 	all = append(all, mirror(*d, r.Runtimes)...)
 	for _, e := range d.Status.Logged {
-		all = append(all, Finding{Check: "log", State: Warning, Text: e.String()})
+		all = append(all, finding("log", Warning, e.String()))
 	}
 	return all
 }
@@ -91,11 +95,11 @@ func access(a control.Access) (all []Finding) {
 	const check = "access"
 	switch text := a.Text(); {
 	case len(a.By) > 0:
-		all = append(all, Finding{Check: check, State: OK, Text: text})
+		all = append(all, finding(check, OK, text))
 	case a.SecretOptional:
-		all = append(all, Finding{Check: check, State: Warning, Text: text})
+		all = append(all, finding(check, Warning, text))
 	case text != "":
-		all = append(all, Finding{check, Warning, text, []string{"tapestry daemon --private     # to convert a running overlay, see docs/operations/access.md"}})
+		all = append(all, finding(check, Warning, text, "tapestry daemon --private     # to convert a running overlay, see docs/operations/access.md"))
 	}
 	return all
 }

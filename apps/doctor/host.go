@@ -23,7 +23,7 @@ const maxClockSkew = time.Minute
 func clock(members []control.Member) Finding {
 	const check = "clock"
 	if len(members) == 0 {
-		return Finding{Check: check, State: Unknown, Text: "no neighbor has reported its time"}
+		return finding(check, Unknown, "no neighbor has reported its time")
 	}
 	var ahead []float64
 	for _, m := range members {
@@ -46,15 +46,15 @@ func clock(members []control.Member) Finding {
 		if len(members) == 1 {
 			fix += "     # on both machines: either may be wrong"
 		}
-		return Finding{check, Wrong, text, []string{fix}}
+		return finding(check, Wrong, text, fix)
 	}
 	for _, m := range members {
 		if off := time.Duration(m.AheadS * float64(time.Second)).Round(time.Second); off.Abs() > maxClockSkew {
 			text := fmt.Sprintf("the clock of %s is off by %v", m.Peer, off.Abs())
-			return Finding{check, Wrong, text, []string{"sudo timedatectl set-ntp true     # on that machine"}}
+			return finding(check, Wrong, text, "sudo timedatectl set-ntp true     # on that machine")
 		}
 	}
-	return Finding{Check: check, State: OK, Text: "agrees with " + count(len(members), "neighbor")}
+	return finding(check, OK, "agrees with "+count(len(members), "neighbor"))
 }
 
 // buffers checks the size of the UDP socket buffers.
@@ -62,14 +62,14 @@ func buffers(m control.Machine) Finding {
 	const check = "UDP buffers"
 	switch {
 	case !m.UDP:
-		return Finding{Check: check, State: OK, Text: "not used: the daemon listens on TCP only"}
+		return finding(check, OK, "not used: the daemon listens on TCP only")
 	case m.UDPBuffer == 0:
-		return Finding{Check: check, State: Unknown, Text: "the size cannot be read"}
+		return finding(check, Unknown, "the size cannot be read")
 	case m.UDPBuffer < m.UDPBufferWant:
 		text := fmt.Sprintf("%d KiB, and QUIC wants %d KiB: packets are lost under load", m.UDPBuffer>>10, m.UDPBufferWant>>10)
-		return Finding{check, Wrong, text, []string{"sudo sysctl -w net.core.rmem_max=7500000 net.core.wmem_max=7500000"}}
+		return finding(check, Wrong, text, "sudo sysctl -w net.core.rmem_max=7500000 net.core.wmem_max=7500000")
 	}
-	return Finding{Check: check, State: OK, Text: fmt.Sprintf("%d KiB", m.UDPBuffer>>10)}
+	return finding(check, OK, fmt.Sprintf("%d KiB", m.UDPBuffer>>10))
 }
 
 // requiredMTU returns the size in bytes of QUIC's initial packets to addr: 1280 plus the UDP and IP
@@ -90,16 +90,16 @@ func routes(m control.Machine, conditions []health.Condition) (all []Finding) {
 	for _, r := range m.Routes {
 		if need := requiredMTU(r.Seed); r.MTU < need && !r.Open {
 			text := fmt.Sprintf("packets of %d bytes pass to a seed, and QUIC may need %d: use TCP", r.MTU, need)
-			all = append(all, Finding{check, Wrong, text, []string{"--seed " + overQUIC.ReplaceAllString(r.Seed, "/tcp/$1")}})
+			all = append(all, finding(check, Wrong, text, "--seed "+overQUIC.ReplaceAllString(r.Seed, "/tcp/$1")))
 		}
 	}
 	switch {
 	case len(all) > 0, slices.ContainsFunc(conditions, func(c health.Condition) bool { return c.Kind == stall.ConditionKind }):
 		return all
 	case len(m.Routes) == 0:
-		return []Finding{{Check: check, State: OK, Text: "no seed with a peer ID has only a QUIC address"}}
+		return []Finding{finding(check, OK, "no seed with a peer ID has only a QUIC address")}
 	}
-	return []Finding{{Check: check, State: OK, Text: "QUIC packets fit the path to " + count(len(m.Routes), "seed")}}
+	return []Finding{finding(check, OK, "QUIC packets fit the path to "+count(len(m.Routes), "seed"))}
 }
 
 // spareFiles is the number of file descriptors that a daemon needs besides its connections: for the
@@ -110,14 +110,14 @@ const spareFiles = 200
 func files(p control.Process, s tapestry.Status) Finding {
 	const check = "open files"
 	if p.FileLimit == 0 {
-		return Finding{Check: check, State: Unknown, Text: "the limit cannot be read"}
+		return finding(check, Unknown, "the limit cannot be read")
 	}
 	need := max(p.Files, s.MaxLinks+p.HTTPConnections) + spareFiles
 	if p.FileLimit < need {
 		text := fmt.Sprintf("%d are allowed, and the daemon may need %d", p.FileLimit, need)
-		return Finding{check, Wrong, text, []string{"sudo systemctl edit tapestry     # add the two lines below, and restart", "[Service]", "LimitNOFILE=65536"}}
+		return finding(check, Wrong, text, "sudo systemctl edit tapestry     # add the two lines below, and restart", "[Service]", "LimitNOFILE=65536")
 	}
-	return Finding{Check: check, State: OK, Text: fmt.Sprintf("%d of %d", p.Files, p.FileLimit)}
+	return finding(check, OK, fmt.Sprintf("%d of %d", p.Files, p.FileLimit))
 }
 
 // memory checks whether the live heap is so close to the limit that the garbage collector runs
@@ -126,16 +126,16 @@ func memory(p control.Process) Finding {
 	const check = "memory"
 	text := fmt.Sprintf("%d MiB in use", p.Memory>>20)
 	if p.MemoryLimit == 0 {
-		return Finding{Check: check, State: OK, Text: text + ", no limit"}
+		return finding(check, OK, text+", no limit")
 	}
 	text += fmt.Sprintf(", the limit is %d MiB", p.MemoryLimit>>20)
 	if p.Memory < p.MemoryLimit/5*4 {
-		return Finding{Check: check, State: OK, Text: text}
+		return finding(check, OK, text)
 	}
 	enough := max(1, 2*p.Memory>>20)
 	fix := fmt.Sprintf("sudo systemctl set-property tapestry MemoryMax=%dM", enough)
 	if p.MemoryVariable {
 		fix = fmt.Sprintf("GOMEMLIMIT=%dMiB     # in /etc/tapestry/tapestry.env", enough)
 	}
-	return Finding{check, Wrong, text + ": garbage collection runs constantly", []string{fix}}
+	return finding(check, Wrong, text+": garbage collection runs constantly", fix)
 }

@@ -29,7 +29,7 @@ func mirror(d Daemon, runtimes []Runtime) (all []Finding) {
 		for _, r := range runtimes {
 			if len(r.Mirrors) > 0 {
 				text := fmt.Sprintf("%s is configured for a mirror at %s, but this daemon reports none", r.Name, r.Mirrors[0])
-				all = append(all, Finding{check, Warning, text, []string{"tapestry daemon --mirror " + r.Mirrors[0]}})
+				all = append(all, finding(check, Warning, text, "tapestry daemon --mirror "+r.Mirrors[0]))
 			}
 		}
 		return all
@@ -40,10 +40,10 @@ func mirror(d Daemon, runtimes []Runtime) (all []Finding) {
 		}
 	}
 	if len(all) == 0 {
-		all = []Finding{{Check: check, State: OK, Text: "listens on " + d.MirrorAddress + "; no container runtime was found"}}
+		all = []Finding{finding(check, OK, "listens on "+d.MirrorAddress+"; no container runtime was found")}
 	} else if len(d.MirrorOrigins) > 0 {
 		text := "registries other than " + strings.Join(d.MirrorOrigins, ", ") + " bypass the mirror, because of --mirror-origin"
-		all = append(all, Finding{Check: check, State: Warning, Text: text})
+		all = append(all, finding(check, Warning, text))
 	}
 	return all
 }
@@ -93,25 +93,25 @@ func originFix(o control.UnreachableOrigin, upstreams map[string]string) string 
 
 func containerRuntime(r Runtime) (all []Finding) {
 	const check = "mirror"
-	install := []string{fmt.Sprintf("sudo tapestry mirror install %s --at %s", r.Name, r.Address)}
+	install := fmt.Sprintf("sudo tapestry mirror install %s --at %s", r.Name, r.Address)
 	switch {
 	case r.Err != nil:
-		return []Finding{{Check: check, State: Unknown, Text: fmt.Sprintf("%s: %v", r.Name, r.Err)}}
+		return []Finding{finding(check, Unknown, fmt.Sprintf("%s: %v", r.Name, r.Err))}
 	case len(r.Mirrors) == 0: // possibly intended: the host may have several runtimes
-		return []Finding{{check, Warning, r.Name + " is not configured to use the mirror", install}}
+		return []Finding{finding(check, Warning, r.Name+" is not configured to use the mirror", install)}
 	case !slices.Contains(r.Mirrors, r.Address):
 		text := fmt.Sprintf("%s is configured for a mirror at %s, but the mirror is at %s", r.Name, r.Mirrors[0], r.Address)
-		return []Finding{{check, Wrong, text, install}}
+		return []Finding{finding(check, Wrong, text, install)}
 	case r.Problem != nil:
-		all = append(all, Finding{check, Wrong, r.Problem.Text, r.Problem.Fix})
+		all = append(all, finding(check, Wrong, r.Problem.Text, r.Problem.Fix...))
 	default:
-		all = append(all, Finding{Check: check, State: OK, Text: r.Name + " pulls through " + r.Address})
+		all = append(all, finding(check, OK, r.Name+" pulls through "+r.Address))
 	}
 	for _, b := range r.Bypassed {
-		all = append(all, Finding{Check: check, State: Warning, Text: fmt.Sprintf("%s bypasses it for %v", r.Name, b)})
+		all = append(all, finding(check, Warning, fmt.Sprintf("%s bypasses it for %v", r.Name, b)))
 	}
 	for _, note := range r.Notes {
-		all = append(all, Finding{Check: check, State: Warning, Text: note})
+		all = append(all, finding(check, Warning, note))
 	}
 	return all
 }

@@ -20,23 +20,23 @@ func ports(d Daemon) (all []Finding) {
 	node, client := d.Status.Node, tapestry.ModeClient.String()
 	switch {
 	case node.Mode == client && node.Reachability == "private":
-		return []Finding{{Check: portsCheck, State: OK, Text: "not needed: this node is behind a NAT or firewall, and is reached through its routers"}}
+		return []Finding{finding(portsCheck, OK, "not needed: this node is behind a NAT or firewall, and is reached through its routers")}
 	case d.Mode == client || node.Mode == client:
-		return []Finding{{Check: portsCheck, State: OK, Text: "not needed: a client is reached through its routers"}}
+		return []Finding{finding(portsCheck, OK, "not needed: a client is reached through its routers")}
 	case node.Reachability == "private" && d.Mode == tapestry.ModeServer.String():
-		return []Finding{{
+		return []Finding{finding(
 			portsCheck, Wrong, "this node routes for others, but they cannot dial it: it is behind a NAT or firewall",
-			[]string{"--mode auto     # or have the ports forwarded to this host"},
-		}}
+			"--mode auto     # or have the ports forwarded to this host",
+		)}
 	case node.Reachability == "private":
-		return []Finding{{
+		return []Finding{finding(
 			portsCheck, Warning, "this node is behind a NAT or firewall, and becomes a client when a public member has capacity for it",
-			[]string{"--max-links 640     # at a public member: it takes a quarter as many clients"},
-		}}
+			"--max-links 640     # at a public member: it takes a quarter as many clients",
+		)}
 	}
 	members, from := dialers(d.Members)
 	if len(members) == 0 {
-		return []Finding{{Check: portsCheck, State: Unknown, Text: "no neighbor was available to dial this node"}}
+		return []Finding{finding(portsCheck, Unknown, "no neighbor was available to dial this node")}
 	}
 	if !slices.ContainsFunc(members, func(m control.Member) bool { return len(m.Tried) > 0 }) {
 		return []Finding{notAnnounced(d, members[0].SeenAs)}
@@ -44,13 +44,13 @@ func ports(d Daemon) (all []Finding) {
 	open, failures := classifyPorts(members)
 	for _, port := range slices.Sorted(maps.Keys(failures)) {
 		protocol, number, _ := strings.Cut(port, " ")
-		all = append(all, Finding{
+		all = append(all, finding(
 			portsCheck, Wrong, fmt.Sprintf("%s is closed to others: open it in the firewall, or set --announce", port),
-			[]string{fmt.Sprintf("sudo iptables -I INPUT -p %s --dport %s -j ACCEPT", strings.ToLower(protocol), number)},
-		})
+			fmt.Sprintf("sudo iptables -I INPUT -p %s --dport %s -j ACCEPT", strings.ToLower(protocol), number),
+		))
 	}
 	if len(open) > 0 {
-		all = append(all, Finding{Check: portsCheck, State: OK, Text: strings.Join(open, " and ") + " can be reached " + from})
+		all = append(all, finding(portsCheck, OK, strings.Join(open, " and ")+" can be reached "+from))
 	}
 	return all
 }
@@ -63,12 +63,12 @@ func paths(s tapestry.Status) []Finding {
 	case text == "":
 		return nil
 	case len(s.Routers) > 0 && len(s.Relays) == 0:
-		return []Finding{{Check: check, State: Warning, Text: text + "; no router serves as a relay, so nodes behind other NATs " +
-			"cannot fetch from this one: update tapestry at the routers"}}
+		return []Finding{finding(check, Warning, text+"; no router serves as a relay, so nodes behind other NATs "+
+			"cannot fetch from this one: update tapestry at the routers")}
 	case strings.Contains(text, "relayed"):
 		text += "; a direct connection fails if a firewall blocks it, a NAT changes ports, or the hosts have no IP version in common"
 	}
-	return []Finding{{Check: check, State: OK, Text: text}}
+	return []Finding{finding(check, OK, text)}
 }
 
 // dialers returns the neighbors that completed a dial-back probe, and a phrase for their location.
@@ -123,16 +123,16 @@ func portOf(addr string) string {
 // ones, which indicates port forwarding, NAT or a container network.
 func notAnnounced(d Daemon, seen string) Finding {
 	if d.Announced || net.ParseIP(seen).IsLoopback() { // inbound and outbound traffic may use different addresses
-		return Finding{Check: portsCheck, State: Unknown, Text: "neighbors see this node at " + seen + ", and probe no other address"}
+		return finding(portsCheck, Unknown, "neighbors see this node at "+seen+", and probe no other address")
 	}
 	port := "4160"
 	if len(d.Status.Addrs) > 0 {
 		_, port, _ = strings.Cut(portOf(d.Status.Addrs[0]), " ")
 	}
-	return Finding{
+	return finding(
 		portsCheck, Wrong, fmt.Sprintf("others see this node at %s, which it does not announce: forward the port, and announce it", seen),
-		[]string{"--announce " + seen + ":" + port, "--mode client     # instead, if the port cannot be forwarded"},
-	}
+		"--announce "+seen+":"+port, "--mode client     # instead, if the port cannot be forwarded",
+	)
 }
 
 // versions lists the versions running in the overlay, or the nodes whose protocol version is
@@ -140,7 +140,7 @@ func notAnnounced(d Daemon, seen string) Finding {
 func versions(d Daemon) (all []Finding) {
 	const check = "versions"
 	for _, conflict := range d.Status.Node.VersionConflicts {
-		all = append(all, Finding{check, Wrong, "cannot speak with " + conflict, []string{"sudo systemctl restart tapestry     # after the update"}})
+		all = append(all, finding(check, Wrong, "cannot speak with "+conflict, "sudo systemctl restart tapestry     # after the update"))
 	}
 	if len(all) > 0 {
 		return all
@@ -151,11 +151,11 @@ func versions(d Daemon) (all []Finding) {
 	}
 	delete(nodes, "") // nodes that do not advertise a version
 	if len(nodes) == 0 {
-		return []Finding{{Check: check, State: Unknown, Text: "no node has reported its version"}}
+		return []Finding{finding(check, Unknown, "no node has reported its version")}
 	}
 	var texts []string
 	for _, version := range slices.Sorted(maps.Keys(nodes)) {
 		texts = append(texts, fmt.Sprintf("%s at %s", version, count(nodes[version], "node")))
 	}
-	return []Finding{{Check: check, State: OK, Text: strings.Join(texts, ", ")}}
+	return []Finding{finding(check, OK, strings.Join(texts, ", "))}
 }

@@ -25,7 +25,7 @@ func changedSeeds(trouble string) (all []Finding, others bool) {
 			continue
 		}
 		changed = append(changed, old)
-		all = append(all, Finding{"daemon", Wrong, "the seed at " + addr + " is not " + old + " any more. If it has a new key, write:", []string{fix}})
+		all = append(all, finding("daemon", Wrong, "the seed at "+addr+" is not "+old+" any more. If it has a new key, write:", fix))
 	}
 	for _, found := range triedSeed.FindAllStringSubmatch(trouble, -1) {
 		others = others || !slices.Contains(changed, found[1])
