@@ -160,7 +160,7 @@ func pathWithin(dir, name string) (p string, ok bool) {
 	if err != nil {
 		return "", false
 	}
-	for _, ancestor := range lineage(resolved) {
+	for _, ancestor := range Lineage(resolved) {
 		if SameFile(ancestor, dir) {
 			rest := filepath.ToSlash(resolved[len(ancestor):])
 			return strings.TrimPrefix(rest, "/"), true

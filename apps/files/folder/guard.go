@@ -78,7 +78,7 @@ func (g *guard) checkTarget(dir string) error {
 
 func (g *guard) classifyTarget(dir string) string {
 	isTarget := func(other string) bool { return SameFile(dir, other) }
-	parents := lineage(dir)
+	parents := Lineage(dir)
 	if isTarget(parents[len(parents)-1]) {
 		return "the root directory"
 	}
@@ -86,7 +86,7 @@ func (g *guard) classifyTarget(dir string) string {
 	if err == nil {
 		home, err = realPath(home)
 	}
-	if err == nil && slices.ContainsFunc(lineage(home), isTarget) {
+	if err == nil && slices.ContainsFunc(Lineage(home), isTarget) {
 		return "your home directory, or contains it"
 	}
 	if slices.ContainsFunc(parents[1:], g.holdsKey) {
@@ -95,8 +95,8 @@ func (g *guard) classifyTarget(dir string) string {
 	return g.protects(dir)
 }
 
-// lineage returns the absolute path dir and its ancestors, the root last.
-func lineage(dir string) []string {
+// Lineage returns the absolute path dir and its ancestors, the root last.
+func Lineage(dir string) []string {
 	all := []string{dir}
 	for dir != filepath.Dir(dir) {
 		dir = filepath.Dir(dir)

@@ -58,7 +58,7 @@ func (h history) recurrence(entries []*Entry) (files, recurring int) {
 			counted = e.Path
 			files++
 		}
-		_, listed := slices.BinarySearchFunc(entries, e.Path, func(e *Entry, p string) int { return comparePaths(e.Path, p) })
+		_, listed := slices.BinarySearchFunc(entries, e.Path, (*Entry).comparePath)
 		if e.Path != matched && (listed || contents[e.SHA256]) {
 			matched = e.Path
 			recurring++

@@ -237,3 +237,6 @@ func comparePaths(a, b string) int {
 		return cmp.Compare(a[n], b[n])
 	}
 }
+
+// comparePath compares the path of e with p, for a binary search in canonical order.
+func (e *Entry) comparePath(p string) int { return comparePaths(e.Path, p) }

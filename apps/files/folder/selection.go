@@ -81,7 +81,7 @@ func (s *selection) add(p string, entries []*Entry) {
 
 // entryAt returns the entry with the path p, or nil.
 func (s *selection) entryAt(p string) *Entry {
-	if i, ok := slices.BinarySearchFunc(s.entries, p, func(e *Entry, p string) int { return comparePaths(e.Path, p) }); ok {
+	if i, ok := slices.BinarySearchFunc(s.entries, p, (*Entry).comparePath); ok {
 		return s.entries[i]
 	}
 	return nil
@@ -89,7 +89,7 @@ func (s *selection) entryAt(p string) *Entry {
 
 // entriesBelow returns the entries in the directory p, at any depth.
 func (s *selection) entriesBelow(p string) []*Entry {
-	start, found := slices.BinarySearchFunc(s.entries, p, func(e *Entry, p string) int { return comparePaths(e.Path, p) })
+	start, found := slices.BinarySearchFunc(s.entries, p, (*Entry).comparePath)
 	if found {
 		start++
 	}

@@ -34,15 +34,6 @@ type limitedNode struct {
 	limits *transfer.Limits
 }
 
-// OpenStream is like tapestry.Node.OpenStream.
-func (n limitedNode) OpenStream(ctx context.Context, g tapestry.GUID, app tapestry.AppID, opts ...tapestry.LocateOption) (network.Stream, tapestry.Replica, error) {
-	s, from, err := n.Node.OpenStream(ctx, g, app, opts...)
-	if err != nil {
-		return nil, from, err
-	}
-	return n.limits.Stream(s), from, nil
-}
-
 // OpenStreamTo is like tapestry.Node.OpenStreamTo.
 func (n limitedNode) OpenStreamTo(ctx context.Context, to peer.AddrInfo, g tapestry.GUID, app tapestry.AppID) (network.Stream, error) {
 	s, err := n.Node.OpenStreamTo(ctx, to, g, app)

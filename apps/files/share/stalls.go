@@ -4,11 +4,11 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/apps/files/folder"
 	"github.com/tapestry-dolr/tapestry/internal/base/health"
 	"github.com/tapestry-dolr/tapestry/internal/base/localpath"
 	"github.com/tapestry-dolr/tapestry/internal/base/statfs"
@@ -82,7 +82,7 @@ func (g *stallGuard) end(op *operation) {
 
 // diagnose finds out whether an operation is blocked or merely slow.
 func (g *stallGuard) diagnose(op *operation) {
-	for _, path := range ancestry(op.path) {
+	for _, path := range slices.Backward(folder.Lineage(op.path)) {
 		silent := time.AfterFunc(probeTimeout, func() { g.blame(op, path) })
 		g.probe(path)
 		silent.Stop()
@@ -113,16 +113,6 @@ func (g *stallGuard) blame(op *operation, path string) {
 	op.culprit = path
 	g.blocked[op] = true
 	op.announce.Do(func() { close(op.overdue) })
-}
-
-// ancestry returns the directories above path, from the root on, and then path.
-func ancestry(path string) []string {
-	all := []string{path}
-	for dir := filepath.Dir(path); dir != path; path, dir = dir, filepath.Dir(dir) {
-		all = append(all, dir)
-	}
-	slices.Reverse(all)
-	return all
 }
 
 // do returns the result of use, which reads up to size bytes of a file. If use is blocked, do

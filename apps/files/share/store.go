@@ -125,8 +125,7 @@ func (s *store) replace(ctx context.Context, old, remaining []content.Item) erro
 		if inode == (content.Inode{}) {
 			changed = time.Time{}
 		}
-		items[n] = content.Restored(osFS{}, i, changed) // a copy that checks cannot change
-		items[n].SetInode(inode)
+		items[n] = snapshot(osFS{}, i, changed, inode) // a copy that checks cannot change
 	}
 	return commit(ctx, s.records, func(b datastore.Batch) error {
 		for _, i := range old {
@@ -229,9 +228,8 @@ func (s *store) read(ctx context.Context) (map[tapestry.GUID][]content.Item, err
 		if err != nil {
 			return nil, fmt.Errorf("%w: file %s is corrupt: %w", tapestry.ErrDatastore, entry.Key, err)
 		}
-		item := content.Restored(osFS{}, content.Item{GUID: g, SHA256: r.SHA256, Name: r.path(key), Size: r.Size, Unmounted: r.Unmounted}, r.Changed)
-		item.SetInode(r.Inode)
-		all[g] = append(all[g], item)
+		item := content.Item{GUID: g, SHA256: r.SHA256, Name: r.path(key), Size: r.Size, Unmounted: r.Unmounted}
+		all[g] = append(all[g], snapshot(osFS{}, item, r.Changed, r.Inode))
 	}
 	return all, nil
 }
