@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"golang.org/x/net/http/httpguts"
 )
 
 // restoreRequest undoes the changes of packages http and httputil to the end-to-end parts of in.
@@ -23,7 +25,7 @@ func restoreRequest(out, in *http.Request) {
 		out.Body = trailerBody{out.Body, sync.OnceFunc(func() { maps.Copy(out.Trailer, in.Trailer) })}
 	}
 	for _, key := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {
-		if !isConnectionOption(in.Header, key) {
+		if !httpguts.HeaderValuesContainsToken(in.Header["Connection"], key) {
 			out.Header[key] = in.Header[key]
 		}
 	}
@@ -73,9 +75,3 @@ func preserveResponse(out http.Header, resp *http.Response) {
 
 // forceHeader copies a header that package http would omit under its canonical key.
 func forceHeader(dst, src http.Header, key string) { dst[strings.ToLower(key)] = src[key] }
-
-// isConnectionOption reports whether the header Connection declares key as hop-by-hop.
-func isConnectionOption(h http.Header, key string) bool {
-	options := strings.Split(strings.Join(h["Connection"], ","), ",")
-	return slices.ContainsFunc(options, func(option string) bool { return strings.EqualFold(strings.TrimSpace(option), key) })
-}
