@@ -95,18 +95,6 @@ func parseDaemonJSON(text []byte) (f daemonJSON, err error) {
 
 func (f daemonJSON) text() []byte { return []byte(f.before + f.object + f.after) }
 
-func (d *docker) load() (daemonJSON, error) {
-	text, err := d.read(d.file)
-	if err != nil {
-		return daemonJSON{}, err
-	}
-	f, err := parseDaemonJSON(text)
-	if err != nil {
-		err = fmt.Errorf("%s: %w", d.display(d.file), err)
-	}
-	return f, err
-}
-
 // strip also removes the mirror if there is no backup, because released versions kept none.
 func (d *docker) strip(_ string, text []byte, mirror string) ([]byte, error) {
 	address := cmp.Or(mirror, d.Mirror)
@@ -152,7 +140,7 @@ func (d *docker) install() (string, error) {
 		return "", fmt.Errorf("%s gives dockerd the flag --registry-mirror, and dockerd does not start if %s sets mirrors too: move the mirrors to %s in that file, and install again",
 			d.display(d.flagFile), d.file, dockerMirrors)
 	}
-	f, err := d.load()
+	f, err := d.load(d.file, parseDaemonJSON)
 	if err == nil {
 		err = f.remove(d.Mirror)
 	}
@@ -179,7 +167,7 @@ func (d *docker) install() (string, error) {
 
 func (d *docker) inspect(r *Report) error {
 	r.Present = d.exists(d.file) || d.exists("/usr/bin/dockerd") || d.exists("/usr/sbin/dockerd")
-	f, err := d.load()
+	f, err := d.load(d.file, parseDaemonJSON)
 	if err != nil {
 		return err
 	}

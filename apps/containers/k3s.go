@@ -172,18 +172,6 @@ func (k *k3s) strip(_ string, text []byte, mirror string) ([]byte, error) {
 	return f.text()
 }
 
-func (k *k3s) load() (*registriesYAML, error) {
-	text, err := k.read(k.settings.File)
-	if err != nil {
-		return nil, err
-	}
-	f, err := parseRegistriesYAML(text)
-	if err != nil {
-		err = fmt.Errorf("%s: %w", k.display(k.settings.File), err)
-	}
-	return f, err
-}
-
 // hostDirs returns the directories in the certs.d of the embedded containerd, by registry.
 func (k *k3s) hostDirs() (map[string]hostDir, error) {
 	dirs := map[string]hostDir{}
@@ -218,7 +206,7 @@ func (k *k3s) install() (string, error) {
 	if k.settings.NoFallback {
 		return "", fmt.Errorf("%s has disable-default-registry-endpoint set: the mirror would contact registries that %[1]s must not, and pulls would fail while it is down", k.name)
 	}
-	f, err := k.load()
+	f, err := k.load(k.settings.File, parseRegistriesYAML)
 	if err != nil {
 		return "", err
 	}
@@ -253,7 +241,7 @@ func (k *k3s) install() (string, error) {
 
 func (k *k3s) inspect(r *Report) error {
 	r.Present = k.isDir(k.name.configDir()) || k.isDir(k.settings.DataDir)
-	f, err := k.load()
+	f, err := k.load(k.settings.File, parseRegistriesYAML)
 	if err != nil {
 		return err
 	}

@@ -77,6 +77,19 @@ func (t *tree) read(name string) ([]byte, error) {
 	return t.readDisk(name)
 }
 
+// load reads and parses a file. A syntax error is returned with the file's name.
+func (t *tree) load[T any](name string, parse func([]byte) (T, error)) (file T, _ error) {
+	text, err := t.read(name)
+	if err != nil {
+		return file, err
+	}
+	file, err = parse(text)
+	if err != nil {
+		return file, fmt.Errorf("%s: %w", t.display(name), err)
+	}
+	return file, nil
+}
+
 // readDisk is like read, but ignores pending changes.
 func (t *tree) readDisk(name string) ([]byte, error) {
 	info, err := os.Stat(t.osPath(name))
