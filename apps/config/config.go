@@ -103,11 +103,7 @@ func (c Config) validate() error {
 // validateEdge checks the settings of the HTTP listeners.
 func (c Config) validateEdge() error {
 	var errs problems
-	if c.HTTP != "" {
-		if _, _, err := net.SplitHostPort(c.HTTP); err != nil {
-			errs.addf("http: %q: want host and port, such as 127.0.0.1:8190: %w", c.HTTP, err)
-		}
-	}
+	errs.checkAddress("http", c.HTTP, "127.0.0.1:8190")
 	if c.HTTP == "" && c.HTTPTokenFile != "" {
 		errs.addf("http_token_file: requires http")
 	}
@@ -135,11 +131,7 @@ func (c Config) validateEdge() error {
 	if c.MaxPublished < 0 {
 		errs.addf("max_published: %d: want a number of objects, or 0 for the default", c.MaxPublished)
 	}
-	if c.Health != "" {
-		if _, _, err := net.SplitHostPort(c.Health); err != nil {
-			errs.addf("health: %q: want host and port, such as :8192: %w", c.Health, err)
-		}
-	}
+	errs.checkAddress("health", c.Health, ":8192")
 	if c.Admin != "" {
 		host, _, err := net.SplitHostPort(c.Admin)
 		if err != nil || !isLoopback(host) {
@@ -184,4 +176,11 @@ type problems []error
 
 func (p *problems) addf(format string, args ...any) {
 	*p = append(*p, fmt.Errorf(format, args...))
+}
+
+// checkAddress adds a problem if address is set, but is not a host and port.
+func (p *problems) checkAddress(key, address, example string) {
+	if _, _, err := net.SplitHostPort(address); err != nil && address != "" {
+		p.addf("%s: %q: want host and port, such as %s: %w", key, address, example, err)
+	}
 }

@@ -3,11 +3,11 @@ package config
 import (
 	"errors"
 	"fmt"
-	"net"
 	"net/url"
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,11 +28,7 @@ var hostAndPort = regexp.MustCompile(`^([\w-][\w.-]*|\[[0-9A-Fa-f:.]+\])(:\d{1,5
 // name, because other commands may lack the permission to read them.
 func (c Config) validateMirror() error {
 	var errs problems
-	if c.Mirror != "" {
-		if _, _, err := net.SplitHostPort(c.Mirror); err != nil {
-			errs.addf("mirror: %q: want host and port, such as 127.0.0.1:5050: %w", c.Mirror, err)
-		}
-	}
+	errs.checkAddress("mirror", c.Mirror, "127.0.0.1:5050")
 	if !isHTTPURL(c.MirrorHub) {
 		errs.addf("mirror_hub: %q: want an address such as %s", c.MirrorHub, mirror.DefaultHub)
 	}
@@ -93,9 +89,9 @@ func readRegistries(file string, mapping *yaml.Node) (map[string]mirror.Registry
 		return nil, fmt.Errorf("%s:%d: %s: want settings by host, such as registry.example.org: {ca: ca.pem}", file, mapping.Line, RegistriesKey)
 	}
 	all := map[string]mirror.Registry{}
-	for i := 0; i+1 < len(mapping.Content); i += 2 {
-		host := strings.ToLower(mapping.Content[i].Value)
-		r, err := readRegistry(filepath.Dir(file), mapping.Content[i+1])
+	for pair := range slices.Chunk(mapping.Content, 2) {
+		host := strings.ToLower(pair[0].Value)
+		r, err := readRegistry(filepath.Dir(file), pair[1])
 		if _, duplicate := all[host]; duplicate {
 			err = errors.New("duplicate host")
 		}
@@ -103,7 +99,7 @@ func readRegistries(file string, mapping *yaml.Node) (map[string]mirror.Registry
 			err = errors.New("want a host with an optional port, without a scheme, path or wildcard")
 		}
 		if err != nil {
-			return nil, fmt.Errorf("%s:%d: %s: %s: %w", file, mapping.Content[i].Line, RegistriesKey, host, err)
+			return nil, fmt.Errorf("%s:%d: %s: %s: %w", file, pair[0].Line, RegistriesKey, host, err)
 		}
 		all[host] = r
 	}

@@ -3,6 +3,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"go.yaml.in/yaml/v3"
 
@@ -24,14 +25,14 @@ func readStores(file string, mapping *yaml.Node) (map[string]stores.Spec, error)
 			file, mapping.Line, storesKey, wire.MaxStores, stores.Placeholder)
 	}
 	all := map[string]stores.Spec{}
-	for i := 0; i+1 < len(mapping.Content); i += 2 {
-		name := mapping.Content[i].Value
-		spec, err := readStore(name, mapping.Content[i+1])
+	for pair := range slices.Chunk(mapping.Content, 2) {
+		name := pair[0].Value
+		spec, err := readStore(name, pair[1])
 		if _, duplicate := all[name]; duplicate {
 			err = errors.New("duplicate name")
 		}
 		if err != nil {
-			return nil, fmt.Errorf("%s:%d: %s: %s: %w", file, mapping.Content[i].Line, storesKey, name, err)
+			return nil, fmt.Errorf("%s:%d: %s: %s: %w", file, pair[0].Line, storesKey, name, err)
 		}
 		all[name] = spec
 	}

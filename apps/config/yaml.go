@@ -63,10 +63,10 @@ func readEntries(file string, r io.Reader, checkKey func(string) error) ([]Entry
 	}
 	var all []Entry
 	seen := map[string]int{}
-	for i := 0; i+1 < len(top.Content); i += 2 {
-		e, err := entry(top.Content[i], top.Content[i+1])
+	for pair := range slices.Chunk(top.Content, 2) {
+		e, err := entry(pair[0], pair[1])
 		if err != nil {
-			return nil, fmt.Errorf("%s:%d: %w", file, top.Content[i].Line, cmp.Or(checkKey(e.Key), err))
+			return nil, fmt.Errorf("%s:%d: %w", file, pair[0].Line, cmp.Or(checkKey(e.Key), err))
 		}
 		if before := seen[e.Key]; before > 0 {
 			return nil, fmt.Errorf("%s:%d: duplicate key %s, first set in line %d", file, e.Line, e.Key, before)
@@ -119,9 +119,7 @@ func isOmitted(n *yaml.Node) bool {
 
 func entry(key, value *yaml.Node) (Entry, error) {
 	e := Entry{Key: strings.ReplaceAll(strings.ToLower(key.Value), "-", "_"), Line: key.Line}
-	if value.Kind == yaml.AliasNode {
-		value = value.Alias
-	}
+	value = cmp.Or(value.Alias, value)
 	if addressKeys[e.Key] != "" && value.Kind != yaml.ScalarNode {
 		err := decodeServices(&e, value)
 		return e, err
@@ -137,9 +135,7 @@ func entry(key, value *yaml.Node) (Entry, error) {
 		e.List, values = true, value.Content
 	}
 	for _, v := range values {
-		if v.Kind == yaml.AliasNode {
-			v = v.Alias
-		}
+		v = cmp.Or(v.Alias, v)
 		if isOmitted(v) {
 			continue
 		}
@@ -166,15 +162,13 @@ func scalarText(n *yaml.Node) (string, error) {
 
 // readFields calls set with each key of a mapping, and its single value. example is for errors.
 func readFields(mapping *yaml.Node, example string, set func(key, value string) error) error {
-	if mapping.Kind == yaml.AliasNode {
-		mapping = mapping.Alias
-	}
+	mapping = cmp.Or(mapping.Alias, mapping)
 	if mapping.Kind != yaml.MappingNode {
 		return fmt.Errorf("want keys and values, such as %s", example)
 	}
 	seen := map[string]bool{}
-	for i := 0; i+1 < len(mapping.Content); i += 2 {
-		e, err := entry(mapping.Content[i], mapping.Content[i+1])
+	for pair := range slices.Chunk(mapping.Content, 2) {
+		e, err := entry(pair[0], pair[1])
 		switch {
 		case err != nil:
 			return err
