@@ -225,10 +225,10 @@ func (s *cluster) publish(ctx context.Context, objects []object) (failures []str
 }
 
 // crash stops the node as a power failure would: its peers are not notified, and must detect the
-// failure by timeouts. It reports whether the node was alive.
-func (m *member) crash() bool {
+// failure by timeouts.
+func (m *member) crash() {
 	if m.dead.Swap(true) {
-		return false
+		return
 	}
 	m.socket.unplugged.Store(true)
 	m.closing.Go(func() { // in the background, so that a failover is timed from the crash
@@ -236,7 +236,6 @@ func (m *member) crash() bool {
 		_ = m.host.Close()
 		_ = m.socket.Close() // the router must not wait for it to read
 	})
-	return true
 }
 
 func living(nodes []*member) []*member {

@@ -64,8 +64,6 @@ type Report struct {
 	ChosenRTTMs float64 `json:"chosen_rtt_ms"`
 	RandomRTTMs float64 `json:"random_rtt_ms"`
 
-	Replicas  int      `json:"-"`
-	Bytes     int64    `json:"-"` // total size of the objects
 	Killed    int      `json:"-"` // number of crashed nodes
 	Surviving int      `json:"-"` // objects that still had a live server after the crashes
 	Failures  []string `json:"-"`

@@ -27,7 +27,7 @@ const busySlowdown = 2.5
 const featuredClients = 4
 
 func (s *story) run(ctx context.Context, items []content.Item) {
-	s.report = Report{Nodes: s.cfg.Nodes, Objects: len(items), Replicas: s.cfg.Replicas}
+	s.report = Report{Nodes: s.cfg.Nodes, Objects: len(items)}
 	s.narrate("start", "%d libp2p hosts in %d cities, with round trips that follow their distances", s.cfg.Nodes, min(s.cfg.Nodes, len(cities)))
 	if s.slowdown > busySlowdown {
 		s.narrate("note", "this computer is busy, so the demo takes longer and its round trips are too high; try --nodes 8")
@@ -55,9 +55,6 @@ func (s *story) failed(err error) bool {
 }
 
 func (s *story) publishAll(ctx context.Context) {
-	for _, o := range s.objects {
-		s.report.Bytes += o.item.Size
-	}
 	s.report.Failures = s.publish(ctx, s.objects)
 	for _, failure := range s.report.Failures {
 		s.narrate("failure", "%s", failure)
