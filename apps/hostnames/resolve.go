@@ -53,21 +53,15 @@ func (d *Directory) resolve(ctx context.Context, text string) (tapestry.ID, erro
 // Select returns the only node of list with the given name or shortened ID, ignoring case.
 func Select(list tapestry.NodeList, text string) (tapestry.ID, error) {
 	found := matching(list.Nodes, text)
-	var err control.Error
 	switch {
 	case len(found) == 1:
 		return found[0].ID, nil
 	case len(found) > 1:
-		err.Code = control.BadRequest
-		err.Message = fmt.Sprintf("%q is ambiguous; use one of these node IDs:%s", text, candidates(found))
+		return tapestry.ID{}, control.Errorf(control.BadRequest, "%q is ambiguous; use one of these node IDs:%s", text, candidates(found))
 	case len(list.Missing) > 0:
-		err.Code = control.Timeout
-		err.Message = fmt.Sprintf("found no node with the host name or ID %q, but part of the overlay did not respond", text)
-	default:
-		err.Code = control.NotFound
-		err.Message = fmt.Sprintf("no node has the host name or ID %q; see tapestry nodes", text)
+		return tapestry.ID{}, control.Errorf(control.Timeout, "found no node with the host name or ID %q, but part of the overlay did not respond", text)
 	}
-	return tapestry.ID{}, &err
+	return tapestry.ID{}, control.Errorf(control.NotFound, "no node has the host name or ID %q; see tapestry nodes", text)
 }
 
 func candidates(nodes []tapestry.NodeInfo) string {
