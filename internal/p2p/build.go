@@ -135,7 +135,7 @@ func prepare(h nodehost.Host, cfg Config) (*Node, error) {
 	n.Apps.roster = cfg.Roster
 	n.gate = newAdmissionControl(&cfg, gate, b, n.jobs)
 	n.cfg.Allow = n.gate.allow.allows
-	overlay := new(natOverlay) // The parts do not call it before they start.
+	overlay := &natOverlay{&n.parts} // The parts do not call it before they start.
 	n.traversal = nat.NewTraversal(h, overlay, n.jobs, cfg.NAT)
 	n.mailbox = mailbox.New[task](cfg.Mailbox, n.jobs.Done())
 	n.calls = newCalls(n.mailbox, n.jobs, n.clock, cfg.Timeout)
@@ -157,10 +157,6 @@ func prepare(h nodehost.Host, cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n.assemble()
-	*overlay = natOverlay{
-		cfg: &n.cfg, host: h, book: b, gate: n.gate, conns: n.conns, credentials: n.Credentials,
-		record: n.record, recovery: n.Recovery, mailbox: n.mailbox,
-	}
 	return n, nil
 }
 
@@ -204,12 +200,11 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 	if n.cfg.Roster != nil {
 		n.cfg.Roster.UseRecords(n.book.Record)
 	}
-	n.Credentials = new(Credentials) // assemble fills it in.
 	n.record = &ownRecord{self: n.selfRecord, saved: n.saved, traversal: n.traversal, mailbox: n.mailbox, jobs: n.jobs}
 	n.Recovery = rejoin.New(rejoin.Config{
 		Machine: machine, Source: n.cfg.Seeds, Host: n.host, Protocol: n.linkProtocol, Hello: helloProtocol(n.cfg.Network),
-		Core:   recoveryCore{mailbox: n.mailbox, calls: n.calls, jobs: n.jobs, record: n.record},
-		Dialer: recoveryDialer{conns: n.conns, mailbox: n.mailbox, credentials: n.Credentials}, Traversal: n.traversal,
+		Core:   recoveryCore{&n.parts},
+		Dialer: recoveryDialer{&n.parts}, Traversal: n.traversal,
 		Book: n.book, IsMember: n.gate.isMember, IsRemoved: n.cfg.Roster.IsShutOut, Saved: n.SavedNeighbors, Surroundings: surroundings,
 		Jobs: n.jobs, Now: n.clock.now, Random: rand.New(randomSource(n.cfg.Seed)),
 	})
@@ -222,11 +217,7 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 func (n *Node) assemble() {
 	n.conflicts = newConflicts(n.cfg.Network, n.counts, n.Recovery)
 	n.faults = &faultReporter{bans: n.senders.bans, banTime: n.cfg.Backoff, counts: n.counts, conflicts: n.conflicts, mailbox: n.mailbox}
-	n.streams = &linkStreams{
-		cfg: &n.cfg, jobs: n.jobs, mailbox: n.mailbox, counts: n.counts, book: n.book, verifier: n.verifier, selfRecord: n.selfRecord,
-		gate: n.gate, conns: n.conns, senders: n.senders, traversal: n.traversal, recovery: n.Recovery,
-		faults: n.faults, conflicts: n.conflicts, warnings: &n.warnings, closedPeers: n.closedPeers,
-	}
+	n.streams = &linkStreams{&n.parts}
 	n.relays = &relayFinder{
 		conns: n.conns, traversal: n.traversal, isMember: n.gate.isMember, do: n.Do,
 		serving: make(chan struct{}, maxReverseDials), causes: lru.MustNew[peer.ID, unreachable](maxUnreachable),
@@ -237,7 +228,7 @@ func (n *Node) assemble() {
 		relay: n.relays.connect, congested: n.conns.dials.congested,
 		serving: make(chan struct{}, maxReverseDials),
 	}
-	*n.Credentials = Credentials{
+	n.Credentials = &Credentials{
 		self: n.host.ID(), selfRecord: n.selfRecord, gate: n.gate.Gate, book: n.book, verifier: n.verifier, present: n.presentCredentials,
 	}
 	n.StreamDialer = &StreamDialer{

@@ -88,7 +88,7 @@ func (n *natOverlay) OpenDialBack(ctx context.Context, p peer.ID) (network.Strea
 	if err != nil {
 		return nil, err
 	}
-	if err := n.credentials.writeHello(s, records.IDOf(p), "", idspace.ID{}); err != nil {
+	if err := n.Credentials.writeHello(s, records.IDOf(p), "", idspace.ID{}); err != nil {
 		s.Reset()
 		return nil, err
 	}

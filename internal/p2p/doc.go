@@ -65,7 +65,7 @@
 //	conflicts          peers of incompatible versions             versions.go
 //	rival              another run with this node's key           duplicate_key.go
 //	ownRecord          changes this node's record                 own_record.go
-//	linkStreams        starts readers and writers                 link_streams.go
+//	linkStreams        starts readers and writers                 parts.go
 //	relayFinder        meets a member at a common neighbor        relayed.go
 //
 // Invariants:

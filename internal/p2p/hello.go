@@ -23,18 +23,18 @@ func helloProtocol(network string) protocol.ID {
 
 // Hello implements rejoin.Dialer.
 func (d recoveryDialer) Hello(p peer.ID) (admits bool, err error) {
-	id := helloProtocol(d.conns.cfg.Network)
-	if !d.conns.host.Serves(p, id) {
+	id := helloProtocol(d.cfg.Network)
+	if !d.host.Serves(p, id) {
 		return false, errors.ErrUnsupported
 	}
-	ctx, cancel := context.WithTimeout(d.conns.jobs.Context(), recovery.HelloTimeout)
+	ctx, cancel := context.WithTimeout(d.jobs.Context(), recovery.HelloTimeout)
 	defer cancel()
 	s, err := d.conns.openStream(ctx, p, id)
 	if err != nil {
 		return false, err
 	}
 	context.AfterFunc(ctx, func() { s.Reset() })
-	if err := d.credentials.writeHello(s, records.IDOf(p), "", idspace.ID{}); err != nil {
+	if err := d.Credentials.writeHello(s, records.IDOf(p), "", idspace.ID{}); err != nil {
 		return false, err
 	}
 	var reply [1]byte

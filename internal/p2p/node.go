@@ -17,12 +17,8 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
-	"github.com/tapestry-dolr/tapestry/internal/base/lru"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
-	"github.com/tapestry-dolr/tapestry/internal/p2p/mailbox"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/msgstream"
-	"github.com/tapestry-dolr/tapestry/internal/p2p/nat"
-	"github.com/tapestry-dolr/tapestry/internal/p2p/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/records"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/rejoin"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/stall"
@@ -41,53 +37,33 @@ var ErrClosed = rejoin.ErrClosed
 // Node runs one overlay node on a libp2p host. Its exported methods, and those of its parts, are
 // safe for concurrent use, but must not be called from the event loop.
 type Node struct {
+	parts
+
 	Apps           *Apps
-	Credentials    *Credentials
 	MessageStreams *MessageStreams
-	Recovery       *rejoin.Driver
 	SavedNeighbors *rejoin.SavedNeighbors
 	StreamDialer   *StreamDialer
 	StreamServer   *StreamServer
 	Subscribers    *Subscribers
 
-	cfg          Config
-	host         nodehost.Host
 	key          crypto.PrivKey
 	self         idspace.ID
 	linkProtocol protocol.ID
 	core         node.View // nil if a test runs a fake state machine
 	clock        clock
-	jobs         *job.Group
-	mailbox      *mailbox.Mailbox[task]
-	calls        *calls
 	keys         atomic.Pointer[Keys]
 
-	// Records and admission.
-	book       *records.Book
-	verifier   *records.Verifier
-	saved      *records.Store
-	selfRecord *records.Self
-	sealer     *records.Sealer
-	lease      *lease.Chain // the lease of the node's initial record
-	record     *ownRecord
-	gate       *admissionControl
-	rival      rival
+	// Records.
+	saved  *records.Store
+	sealer *records.Sealer
+	lease  *lease.Chain // the lease of the node's initial record
+	rival  rival
 
 	// Connections.
-	conns       *connector
-	senders     *senders
-	streams     *linkStreams
-	traversal   *nat.Traversal
-	relays      *relayFinder
-	stalls      *stall.Monitor
-	closedPeers lru.Cache[idspace.ID, time.Time] // see HasClosed
-	trimmedBy   atomic.Pointer[trimmer]          // a client's last router, until it has one again
-
-	// Diagnostics.
-	counts    *counts
-	faults    *faultReporter
-	conflicts *conflicts
-	warnings  warnings
+	streams   *linkStreams
+	relays    *relayFinder
+	stalls    *stall.Monitor
+	trimmedBy atomic.Pointer[trimmer] // a client's last router, until it has one again
 
 	// The fields of loop belong to the loop's goroutine. Other goroutines must use loop.inspect.
 	loop        *loop

@@ -18,7 +18,7 @@ const minMigrationTimeout = 200 * time.Millisecond
 
 // Reconnect suspends the failure detector for the peer while it replaces c.
 func (n *natOverlay) Reconnect(c network.Conn, mayMigrate bool) {
-	ctx, p := n.conns.jobs.Context(), c.RemotePeer()
+	ctx, p := n.jobs.Context(), c.RemotePeer()
 	n.mailbox.Put(reconnectingTask{records.IDOf(p), +1})
 	defer n.mailbox.Put(reconnectingTask{records.IDOf(p), -1})
 	if mayMigrate {

@@ -13,7 +13,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/core/roster"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/bootstrap"
-	"github.com/tapestry-dolr/tapestry/internal/p2p/mailbox"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/rejoin"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
@@ -156,12 +155,7 @@ func (n *Node) classifyFormer(ids []idspace.ID) (kinds map[idspace.ID]absence.Fo
 }
 
 // recoveryCore implements rejoin.Core.
-type recoveryCore struct {
-	mailbox *mailbox.Mailbox[task]
-	calls   *calls
-	jobs    *job.Group
-	record  *ownRecord
-}
+type recoveryCore struct{ *parts }
 
 func (c recoveryCore) Post(l env.Local)         { c.mailbox.Put(localTask{l}) }
 func (c recoveryCore) Greet(p peer.ID)          { c.mailbox.Put(greetTask{p}) }

@@ -10,18 +10,13 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/dial"
-	"github.com/tapestry-dolr/tapestry/internal/p2p/mailbox"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/records"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
 )
 
 // recoveryDialer implements rejoin.Dialer.
-type recoveryDialer struct {
-	conns       *connector
-	mailbox     *mailbox.Mailbox[task]
-	credentials *Credentials
-}
+type recoveryDialer struct{ *parts }
 
 func (d recoveryDialer) Open(ctx context.Context, p peer.ID) error {
 	wasConnected := d.conns.isConnected(p)
@@ -33,14 +28,14 @@ func (d recoveryDialer) Open(ctx context.Context, p peer.ID) error {
 }
 
 func (d recoveryDialer) Ping(p peer.ID) bool {
-	return d.conns.mayDial(p) && slices.ContainsFunc(d.conns.host.ConnsToPeer(p), func(c network.Conn) bool {
+	return d.conns.mayDial(p) && slices.ContainsFunc(d.host.ConnsToPeer(p), func(c network.Conn) bool {
 		return !c.Stat().Limited && d.conns.probeConn(c, 2*probeTimeout) == probeInconclusive && !c.IsClosed()
 	})
 }
 
 // CloseDead spares connections with other streams than links, which may yet recover from an outage.
 func (d recoveryDialer) CloseDead(p peer.ID) {
-	for _, c := range d.conns.host.ConnsToPeer(p) {
+	for _, c := range d.host.ConnsToPeer(p) {
 		if !c.Stat().Limited && d.conns.carriesOnlyLinks(c) {
 			d.conns.closeIfDead(c, probeTimeout)
 		}
@@ -55,10 +50,10 @@ func (d recoveryDialer) PeerAt(ctx context.Context, want peer.ID, a multiaddr.Mu
 	if want != "" && !d.conns.mayDial(want) { // The host might connect to it.
 		want = ""
 	}
-	return d.conns.host.Probe(ctx, want, a)
+	return d.host.Probe(ctx, want, a)
 }
 
-func (d recoveryDialer) CanDial(a multiaddr.Multiaddr) bool { return d.conns.host.HasTransport(a) }
+func (d recoveryDialer) CanDial(a multiaddr.Multiaddr) bool { return d.host.HasTransport(a) }
 
 func (d recoveryDialer) ShortTimeout() (timeout time.Duration) {
 	d.conns.dials.update(func(s *dial.Scheduler, _ mono.Time) { timeout = s.ShortTimeout() })

@@ -21,7 +21,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/p2p/limits"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/records"
-	"github.com/tapestry-dolr/tapestry/internal/p2p/rejoin"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/rostersync"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
@@ -44,17 +43,8 @@ func rosterProtocol(network string) protocol.ID {
 
 // rosterTransport implements rostersync.Transport, and enforces changes of the roster.
 type rosterTransport struct {
-	cfg         *Config
-	host        nodehost.Host
-	jobs        *job.Group
-	book        *records.Book
-	gate        *admissionControl
-	conns       *connector
-	credentials *Credentials
-	recovery    *rejoin.Driver
-	warnings    *warnings
-	record      *ownRecord
-	recheck     func() // ends the links and streams of the peers that are no longer admitted
+	*parts
+	recheck func() // ends the links and streams of the peers that are no longer admitted
 
 	serving   streamCounts
 	strangers atomic.Int32 // the open streams of peers that were not admitted
@@ -67,8 +57,7 @@ func (n *Node) startRoster() {
 		return
 	}
 	t := &rosterTransport{
-		cfg: &n.cfg, host: n.host, jobs: n.jobs, book: n.book, gate: n.gate, conns: n.conns, credentials: n.Credentials,
-		recovery: n.Recovery, record: n.record, warnings: &n.warnings, partners: lru.MustNew[peer.ID, struct{}](n.cfg.Book),
+		parts: &n.parts, partners: lru.MustNew[peer.ID, struct{}](n.cfg.Book),
 		recheck: func() {
 			n.loop.inspect((*loop).recheckCredentials)
 			n.StreamDialer.bulk.Retain(n.gate.allow.allows)
@@ -144,7 +133,7 @@ func (t *rosterTransport) Connected() (ids []idspace.ID) {
 	return ids
 }
 
-func (t *rosterTransport) Contacts() []idspace.ID { return t.recovery.Contacts() }
+func (t *rosterTransport) Contacts() []idspace.ID { return t.Recovery.Contacts() }
 
 // peerOf returns the peer ID of a node that is in the book or connected.
 func (t *rosterTransport) peerOf(id idspace.ID) (peer.ID, error) {
@@ -169,7 +158,7 @@ func (t *rosterTransport) Dial(ctx context.Context, id idspace.ID) error {
 
 func (t *rosterTransport) Refused(id idspace.ID, why error) {
 	if p, err := t.peerOf(id); err == nil {
-		t.recovery.NoCommonSecret(p, why.Error())
+		t.Recovery.NoCommonSecret(p, why.Error())
 	}
 	if errors.Is(why, roster.ErrRemoved) { // It has its own condition, and an invitation would not help.
 		return
@@ -253,7 +242,7 @@ func (t *rosterTransport) admits(p peer.ID) bool {
 }
 
 func (t *rosterTransport) writeHello(s io.Writer, to peer.ID) error {
-	return t.credentials.writeHello(s, records.IDOf(to), "", idspace.ID{})
+	return t.Credentials.writeHello(s, records.IDOf(to), "", idspace.ID{})
 }
 
 // checkHello reads a hello, and applies all rules of admission other than the roster.

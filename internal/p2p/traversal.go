@@ -12,32 +12,19 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/p2p/addrs"
-	"github.com/tapestry-dolr/tapestry/internal/p2p/mailbox"
-	"github.com/tapestry-dolr/tapestry/internal/p2p/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/records"
-	"github.com/tapestry-dolr/tapestry/internal/p2p/rejoin"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
 // natOverlay implements nat.Overlay.
-type natOverlay struct {
-	cfg         *Config
-	host        nodehost.Host
-	book        *records.Book
-	gate        *admissionControl
-	conns       *connector
-	credentials *Credentials
-	record      *ownRecord
-	recovery    *rejoin.Driver
-	mailbox     *mailbox.Mailbox[task]
-}
+type natOverlay struct{ *parts }
 
 func (n *natOverlay) IsMember(p peer.ID) bool { return n.gate.isMember(p) }
 
 func (n *natOverlay) IsClient(p peer.ID) bool {
 	if p == n.host.ID() {
-		return n.record.self.IsClient() || n.record.self.IsInterim()
+		return n.selfRecord.IsClient() || n.selfRecord.IsInterim()
 	}
 	return n.book.Record(records.IDOf(p)).NeedsRouters()
 }
@@ -58,7 +45,7 @@ func (n *natOverlay) AddrsChanged() { n.record.updateAddrs() }
 // this host moves, so the peer would not learn where to dial it.
 func (n *natOverlay) SendRecord() { n.mailbox.Put(renewTask{}) }
 
-func (n *natOverlay) ReachabilityChanged(r network.Reachability) { n.recovery.ReachabilityChanged(r) }
+func (n *natOverlay) ReachabilityChanged(r network.Reachability) { n.Recovery.ReachabilityChanged(r) }
 
 // RoutersOf returns the packed IDs of the routers of a client, if its record is known.
 func (n *Node) RoutersOf(id idspace.ID) []byte { return n.book.Record(id).GetRouters() }
