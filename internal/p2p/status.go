@@ -14,7 +14,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/limits"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/nat"
-	"github.com/tapestry-dolr/tapestry/internal/p2p/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/records"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/publish/pointers"
@@ -23,68 +22,66 @@ import (
 
 // Status is a snapshot of a node and its host. It shares no memory with the node.
 type Status struct {
-	Node       node.Status `json:"node"`
-	Peer       peer.ID     `json:"peer"`
-	Generation uint64      `json:"generation"`
-	Addrs      []string    `json:"addrs"`
-	Links      []Link      `json:"links"`
-	Mailbox    int         `json:"mailbox"`    // frames queued for the event loop
-	Timers     int         `json:"timers"`     // timers set by the state machine
-	Handlers   int         `json:"handlers"`   // application messages being handled
-	Bodies     int         `json:"bodies"`     // direct streams being served
-	Calls      int         `json:"calls"`      // pending requests
-	Known      int         `json:"known"`      // nodes in the address book
-	HighWater  int64       `json:"high_water"` // the connection manager's high-water mark if too low, else 0
+	Node       node.Status
+	Peer       peer.ID
+	Generation uint64
+	Addrs      []string
+	Links      []Link
+	Mailbox    int   // frames queued for the event loop
+	Handlers   int   // application messages being handled
+	Bodies     int   // direct streams being served
+	Calls      int   // pending requests
+	Known      int   // nodes in the address book
+	HighWater  int64 // the connection manager's high-water mark if too low, else 0
 
-	Dials       uint64 `json:"dials"`        // dials for links
-	DialsFailed uint64 `json:"dials_failed"` // dials that failed
-	BodyDials   uint64 `json:"body_dials"`   // dials for direct streams
-	FramesIn    uint64 `json:"frames_in"`
-	FramesOut   uint64 `json:"frames_out"`
-	BytesIn     uint64 `json:"bytes_in"`
-	BytesOut    uint64 `json:"bytes_out"`
-	Flushes     uint64 `json:"flushes"`     // writes to streams
-	LaysOut     uint64 `json:"lays_out"`    // frames that publish or withdraw this node's own objects
-	LaysBytes   uint64 `json:"lays_bytes"`  // total size of the LaysOut frames
-	EventsLost  uint64 `json:"events_lost"` // events dropped because a subscriber's queue was full
-	Slowed      uint64 `json:"slowed"`      // frames and signature checks delayed by rate limits
+	Dials       uint64 // dials for links
+	DialsFailed uint64 // dials that failed
+	BodyDials   uint64 // dials for direct streams
+	FramesIn    uint64
+	FramesOut   uint64
+	BytesIn     uint64
+	BytesOut    uint64
+	Flushes     uint64 // writes to streams
+	LaysOut     uint64 // frames that publish or withdraw this node's own objects
+	LaysBytes   uint64 // total size of the LaysOut frames
+	EventsLost  uint64 // events dropped because a subscriber's queue was full
+	Slowed      uint64 // frames and signature checks delayed by rate limits
 
-	DialsFor map[string]uint64 `json:"dials_for"`  // Dials, by the type of message that caused them
-	Dropped  map[string]uint64 `json:"dropped"`    // messages dropped, by reason
-	Faults   map[string]uint64 `json:"faults"`     // protocol violations and rejected streams, by reason
-	Limits   map[string]uint64 `json:"limits_hit"` // how often each resource limit was exceeded
+	DialsFor map[string]uint64 // Dials, by the type of message that caused them
+	Dropped  map[string]uint64 // messages dropped, by reason
+	Faults   map[string]uint64 // protocol violations and rejected streams, by reason
+	Limits   map[string]uint64 // how often each resource limit was exceeded
 
-	Conflicts []string `json:"version_conflicts"` // peers with incompatible versions, and which side to update
+	Conflicts []string // peers with incompatible versions, and which side to update
 
-	AdmittedUntil time.Time `json:"admitted_until,omitzero"` // expiry time of this node's certificate
-	Refused       string    `json:"refused,omitempty"`       // why a peer rejected this node's certificate
+	AdmittedUntil time.Time // expiry time of this node's certificate
+	Refused       string    // why a peer rejected this node's certificate
 
-	Private      bool                 `json:"private"`  // peers need to be allowed, or need credentials
-	Isolated     bool                 `json:"isolated"` // the node has lost all its neighbors
-	Doubt        absence.Doubt        `json:"doubt"`    // why its lookups cannot end as absent
-	Conditions   []health.Condition   `json:"conditions"`
-	Reachability network.Reachability `json:"reachability"`
-	Relays       []peer.ID            `json:"relays"` // the routers that relay connections to this client
-	Paths        []Path               `json:"paths"`  // one for each connected member
+	Private      bool          // peers need to be allowed, or need credentials
+	Isolated     bool          // the node has lost all its neighbors
+	Doubt        absence.Doubt // why its lookups cannot end as absent
+	Conditions   []health.Condition
+	Reachability network.Reachability
+	Relays       []peer.ID // the routers that relay connections to this client
+	Paths        []Path    // one for each connected member
 }
 
 // Path describes the best connection to a member.
 type Path struct {
-	ID   idspace.ID `json:"id"`
-	Kind nat.Path   `json:"kind"`
-	Addr string     `json:"addr"`
+	ID   idspace.ID
+	Kind nat.Path
+	Addr string
 }
 
 // Link is the state of the link to one peer.
 type Link struct {
-	ID      idspace.ID `json:"id"`
-	Peer    peer.ID    `json:"peer"`
-	Out     bool       `json:"out"` // a stream to the peer is open
-	In      bool       `json:"in"`  // a stream from the peer is open
-	Used    bool       `json:"used"`
-	Protect bool       `json:"protect"`
-	Frames  int        `json:"frames"` // frames in the send queue
-	Bytes   int        `json:"bytes"`  // bytes in the send queue
+	ID     idspace.ID
+	Peer   peer.ID
+	Out    bool // a stream to the peer is open
+	In     bool // a stream from the peer is open
+	Used   bool
+	Frames int // frames in the send queue
+	Bytes  int // bytes in the send queue
 }
 
 // Status returns a snapshot of the node. It must not be called from the event loop.
@@ -119,10 +116,9 @@ func (n *Node) Status() Status {
 		if n.core != nil {
 			s.Node = n.core.Status(l.clock.now())
 		}
-		s.Timers = l.timers.Len()
 		s.Links = l.status()
-		s.Isolated = n.core != nil && n.core.Active() && len(l.uses) == 0 && (n.IsClient() || n.CutOff() || n.Recovery.LostLastNeighbor())
 		if n.core != nil && n.core.Active() {
+			s.Isolated = len(l.uses) == 0 && (n.IsClient() || n.CutOff() || n.Recovery.LostLastNeighbor())
 			s.Conditions = append(s.Conditions, n.Recovery.OverlayConditions()...)
 			s.Doubt = n.core.Doubt(absence.Query{Requester: true})
 			if n.core.Doubt(absence.Query{}) == absence.Minority {
@@ -173,7 +169,7 @@ func (l *loop) status() []Link {
 	}
 	for id, u := range l.uses {
 		s := all[id]
-		s.ID, s.Peer, s.Used, s.Protect = id, u.peer, true, u.Claim == nodehost.Essential || u.Claim == nodehost.Guest
+		s.ID, s.Peer, s.Used = id, u.peer, true
 		all[id] = s
 	}
 	return slices.SortedFunc(maps.Values(all), func(a, b Link) int { return idspace.Compare(a.ID, b.ID) })

@@ -47,9 +47,6 @@ func (t *Timers) Set(k env.TimerKey, at mono.Time) {
 	heap.Push(&t.queue, e)
 }
 
-// Len returns the number of timers that are set.
-func (t *Timers) Len() int { return len(t.queue) }
-
 // LastSeq returns the sequence number of the most recently set timer, for use with PopDue.
 func (t *Timers) LastSeq() uint64 { return t.lastSeq }
 
