@@ -108,10 +108,7 @@ func prepare(h nodehost.Host, cfg Config) (*Node, error) {
 	if err := records.CheckKey(key.GetPublic()); err != nil {
 		return nil, err
 	}
-	b, err := records.NewBook(records.IDOf(h.ID()), cfg.Book)
-	if err != nil {
-		return nil, err
-	}
+	b := records.NewBook(records.IDOf(h.ID()), cfg.Book)
 	certificates, own, err := records.NewCertificates(cfg.Admission, cfg.Network, h.ID(), verifiedCacheSize)
 	if err != nil {
 		return nil, err
@@ -121,10 +118,7 @@ func prepare(h nodehost.Host, cfg Config) (*Node, error) {
 		return nil, err
 	}
 	gate := records.Gate{Certificates: certificates, Secrets: secrets}
-	v, err := records.NewVerifier(cfg.Network, verifiedCacheSize, b, gate)
-	if err != nil {
-		return nil, err
-	}
+	v := records.NewVerifier(cfg.Network, verifiedCacheSize, b, gate)
 	n := &Node{
 		cfg: cfg, host: h, key: key, self: records.IDOf(h.ID()), linkProtocol: Protocol(cfg.Network),
 		clock: newClock(), jobs: job.NewGroup(), book: b, verifier: v, counts: newCounts(), Subscribers: newSubscribers(),
@@ -182,10 +176,7 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 		Private: n.gate.isPrivate(), HasSecret: n.gate.Secrets.Required(), Founding: n.cfg.Founding,
 	}
 	surroundings.Restore(&machine)
-	n.sealer, err = records.NewSealer(n.key, n.book)
-	if err != nil {
-		return err
-	}
+	n.sealer = records.NewSealer(n.key, n.book)
 	var anchor, sealKey []byte
 	if !n.sealer.IsOwnKey() {
 		sealKey = n.sealer.Key()

@@ -45,7 +45,7 @@ func newJobs(t *testing.T) *job.Group {
 	return jobs
 }
 
-func newBook() *records.Book { return must(records.NewBook(idspace.ID{}, 64)) }
+func newBook() *records.Book { return records.NewBook(idspace.ID{}, 64) }
 
 // newSelf returns the signed record of a new node.
 func newSelf() (peer.ID, *records.Self) {
@@ -172,7 +172,7 @@ func TestReverserDialsOnlyTheSendingMember(t *testing.T) {
 	}{{p, true, p}, {p, false, ""}, {"eve", true, ""}} {
 		var dialed peer.ID
 		r := &reverser{
-			verifier: must(records.NewVerifier("test", 8, newBook(), records.Gate{})), serving: make(chan struct{}, 1),
+			verifier: records.NewVerifier("test", 8, newBook(), records.Gate{}), serving: make(chan struct{}, 1),
 			isMember: func(peer.ID) bool { return c.member },
 			dial:     func(_ context.Context, p peer.ID) error { dialed = p; return nil },
 		}
@@ -219,7 +219,7 @@ func TestSubscribersFilterAndDrop(t *testing.T) {
 func newCredentials(p peer.ID, letter string) *Credentials {
 	_, self := newSelf()
 	c := &Credentials{self: p, selfRecord: self, gate: gateOf(letter), book: newBook(), present: func() {}}
-	c.verifier = must(records.NewVerifier("test", 8, c.book, c.gate))
+	c.verifier = records.NewVerifier("test", 8, c.book, c.gate)
 	return must(c, c.SetSecrets(secretOf(letter)))
 }
 

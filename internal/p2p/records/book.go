@@ -38,13 +38,10 @@ type bookEntry struct {
 }
 
 // NewBook returns an address book for node self that holds up to size records.
-func NewBook(self idspace.ID, size int) (*Book, error) {
-	entries, err := lru.New[idspace.ID, bookEntry](size)
-	if err != nil {
-		return nil, err
-	}
+func NewBook(self idspace.ID, size int) *Book {
+	entries := lru.MustNew[idspace.ID, bookEntry](size)
 	seeds := lru.MustNew[idspace.ID, peer.AddrInfo](maxSeeds)
-	return &Book{self: self, entries: entries, seeds: seeds, routers: lru.MustNew[idspace.ID, struct{}](size)}, nil
+	return &Book{self: self, entries: entries, seeds: seeds, routers: lru.MustNew[idspace.ID, struct{}](size)}
 }
 
 // IDOf returns the node ID of a peer (docs/protocol/README.md §2.1).

@@ -13,7 +13,7 @@ import (
 
 func TestBookDoesNotStoreSelf(t *testing.T) {
 	_, p := testKey(1)
-	b, _ := NewBook(IDOf(p), 2)
+	b := NewBook(IDOf(p), 2)
 	b.Add(&wire.NodeRecord{Peer: []byte(p)})
 	if !b.Contains(IDOf(p)) || b.entries.Len() != 0 {
 		t.Errorf("Contains(self) = %v; %d entries, want none", b.Contains(IDOf(p)), b.entries.Len())
@@ -21,7 +21,7 @@ func TestBookDoesNotStoreSelf(t *testing.T) {
 }
 
 func TestBookKeepsNewestRecordAndSeedAddrs(t *testing.T) {
-	b, _ := NewBook(idspace.ID{}, 10)
+	b := NewBook(idspace.ID{}, 10)
 	_, p := testKey(1)
 	at := func(port int) multiaddr.Multiaddr {
 		return multiaddr.StringCast(fmt.Sprintf("/ip4/192.0.2.1/tcp/%d", port))
@@ -53,7 +53,7 @@ func TestBookKeepsNewestRecordAndSeedAddrs(t *testing.T) {
 func TestBookExpiresUnusedRecords(t *testing.T) {
 	const read, received, needed, older, newer = 0, 1, 2, 3, 4
 	for minLen, want := range map[int]int{0: 3, 3: 3, 4: 4, 5: 5, 6: 5} {
-		b, _ := NewBook(idspace.ID{}, 10)
+		b := NewBook(idspace.ID{}, 10)
 		var ids, routers [5]idspace.ID
 		for i := range ids {
 			p := fmt.Sprint("peer ", i)

@@ -62,9 +62,7 @@ func NewCertificates(cfg *Admission, network string, self peer.ID, cacheSize int
 	}
 	c = &Certificates{rules: cfg.Rules, self: self}
 	c.rules.Network = network
-	if c.opened, err = lru.New[[sha256.Size]byte, openedCertificate](cacheSize); err != nil {
-		return nil, nil, err
-	}
+	c.opened = lru.MustNew[[sha256.Size]byte, openedCertificate](cacheSize)
 	own, err = c.Renew(cfg.Certificate)
 	return c, own, err
 }

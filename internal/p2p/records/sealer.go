@@ -36,7 +36,7 @@ type Sealer struct {
 }
 
 // NewSealer returns the Sealer of the node with the given key.
-func NewSealer(key crypto.PrivKey, book *Book) (*Sealer, error) {
+func NewSealer(key crypto.PrivKey, book *Book) *Sealer {
 	seed, err := key.Raw()
 	s := &Sealer{derived: err != nil || key.Type() != crypto.Ed25519, book: book}
 	if err != nil { // The key cannot be exported.
@@ -49,8 +49,8 @@ func NewSealer(key crypto.PrivKey, book *Book) (*Sealer, error) {
 	s.public = ed25519.NewKeyFromSeed(seed).Public().(ed25519.PublicKey)
 	expanded := sha512.Sum512(seed) // RFC 8032 §5.1.5
 	s.private = [32]byte(expanded[:])
-	s.boxes, err = lru.New[string, *sharedBox](maxBoxes)
-	return s, err
+	s.boxes = lru.MustNew[string, *sharedBox](maxBoxes)
+	return s
 }
 
 // Key returns this node's public key.

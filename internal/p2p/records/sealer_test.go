@@ -10,10 +10,7 @@ import (
 func TestSealerConvertsKeys(t *testing.T) {
 	for i := range byte(50) {
 		key, p := testKey(i)
-		s, err := NewSealer(key, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		s := NewSealer(key, nil)
 		want, err := ecdh.X25519().NewPrivateKey(s.private[:])
 		if u, ok := montgomery(s.Key()); err != nil || !ok || !bytes.Equal(u[:], want.PublicKey().Bytes()) {
 			t.Errorf("key %d: %x, %v", i, u, err)
@@ -26,10 +23,7 @@ func TestSealerConvertsKeys(t *testing.T) {
 
 func TestSealerRefusesMalformedInput(t *testing.T) {
 	key, _ := testKey(1)
-	s, err := NewSealer(key, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := NewSealer(key, nil)
 	neutral := [32]byte{1}
 	for _, bad := range [][]byte{nil, s.Key()[:31], make([]byte, 33), neutral[:]} {
 		if s.From(bad) != nil {

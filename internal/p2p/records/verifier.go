@@ -37,12 +37,9 @@ type Throttle interface {
 
 // NewVerifier returns a verifier that caches up to size results. It adds a valid node record to b
 // if gate admits the node.
-func NewVerifier(network string, size int, b *Book, gate Gate) (*Verifier, error) {
-	valid, err := lru.New[[sha256.Size]byte, idspace.ID](size)
-	if err != nil {
-		return nil, err
-	}
-	return &Verifier{network: network, slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1)), valid: valid, book: b, gate: gate}, nil
+func NewVerifier(network string, size int, b *Book, gate Gate) *Verifier {
+	valid := lru.MustNew[[sha256.Size]byte, idspace.ID](size)
+	return &Verifier{network: network, slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1)), valid: valid, book: b, gate: gate}
 }
 
 // VerifyMessage calls Verify for every record in m that must be verified before m reaches the state

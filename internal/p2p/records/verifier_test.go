@@ -9,8 +9,8 @@ import (
 )
 
 func TestVerifyCachesValidRecords(t *testing.T) {
-	b, _ := NewBook(idspace.ID{}, 2)
-	v, _ := NewVerifier("n", 10, b, Gate{})
+	b := NewBook(idspace.ID{}, 2)
+	v := NewVerifier("n", 10, b, Gate{})
 	key, p := testKey(1)
 	r := signedNode(key, &wire.NodeRecord{Network: "n", Peer: []byte(p)})
 	if err := v.Verify(t.Context(), r, nil); err != nil {
@@ -41,7 +41,7 @@ func TestVerifyCachesValidRecords(t *testing.T) {
 
 // Only a client itself can set the routers in its record (docs/protocol/membership.md §5.13).
 func TestVerifyRejectsForgedRouters(t *testing.T) {
-	v, _ := NewVerifier("n", 10, must(NewBook(idspace.ID{}, 2)), Gate{})
+	v := NewVerifier("n", 10, NewBook(idspace.ID{}, 2), Gate{})
 	key, p := testKey(1)
 	attacker, _ := testKey(2)
 	honest := &wire.NodeRecord{Network: "n", Peer: []byte(p), Client: true, Routers: wire.PackIDs([]idspace.ID{{1}})}
@@ -71,18 +71,18 @@ func must[T any](v T, err error) T {
 }
 
 func BenchmarkVerify(b *testing.B) {
-	bk, _ := NewBook(idspace.ID{}, 10)
+	bk := NewBook(idspace.ID{}, 10)
 	key, p := testKey(1)
 	r := signedNode(key, &wire.NodeRecord{Network: "n", Peer: []byte(p)})
 	b.Run("first", func(b *testing.B) {
 		for b.Loop() {
-			v, _ := NewVerifier("n", 10, bk, Gate{})
+			v := NewVerifier("n", 10, bk, Gate{})
 			if err := v.Verify(b.Context(), r, nil); err != nil {
 				b.Fatal(err)
 			}
 		}
 	})
-	v, _ := NewVerifier("n", 10, bk, Gate{})
+	v := NewVerifier("n", 10, bk, Gate{})
 	b.Run("again", func(b *testing.B) {
 		for b.Loop() {
 			if err := v.Verify(b.Context(), r, nil); err != nil {

@@ -27,7 +27,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func newBook() *records.Book { return must(records.NewBook(idspace.ID{}, 64)) }
+func newBook() *records.Book { return records.NewBook(idspace.ID{}, 64) }
 
 // addNode adds r to a book under a new peer ID.
 func addNode(b *records.Book, r *wire.NodeRecord) idspace.ID {
@@ -52,7 +52,7 @@ func newStore() *records.Store {
 
 func TestSavedNeighborsKeepFormerOnes(t *testing.T) {
 	amy, bob := newSelf(), newSelf()
-	v := must(records.NewVerifier("test", 8, newBook(), records.Gate{}))
+	v := records.NewVerifier("test", 8, newBook(), records.Gate{})
 	s := LoadNeighbors(t.Context(), newStore(), v, NeighborSource{
 		SaveOwnAddrs: func() {}, Classify: func([]idspace.ID) map[idspace.ID]absence.Former { return nil },
 	})
