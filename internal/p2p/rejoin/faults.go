@@ -105,8 +105,7 @@ const reasonCannotDecode = "it cannot decode this node's messages: compare tapes
 // causedByBan reports whether err is merely the ban that follows reasonCannotDecode, in which case
 // the old reason is more informative.
 func causedByBan(old string, err error) bool {
-	var reset *network.StreamError
-	return old == reasonCannotDecode && errors.As(err, &reset) && reset.Remote && reset.ErrorCode == network.StreamGated
+	return old == reasonCannotDecode && records.ResetCode(err) == network.StreamGated
 }
 
 // reasonNoNode explains a failed protocol negotiation. Depending on timing, libp2p reports that
@@ -129,9 +128,8 @@ func isRemote(err error) bool {
 // seedErrorText returns a one-line explanation of a link error for the user.
 func seedErrorText(err error) string {
 	var dial *swarm.DialError
-	var reset *network.StreamError
 	var closed *network.ConnError
-	switch {
+	switch code := records.ResetCode(err); {
 	case errors.As(err, &closed) && closed.Remote && closed.ErrorCode == network.ConnResourceLimitExceeded:
 		return reasonSeedFull + health.GoAdvice(", or open its host with tapestry.HostOptions")
 	case errors.As(err, &dial) && len(dial.DialErrors) > 0:
@@ -140,15 +138,11 @@ func seedErrorText(err error) string {
 			all = append(all, fmt.Sprintf("%s: %v", e.Address, e.Cause))
 		}
 		return strings.Join(all, ", ")
-	case errors.As(err, new(multistream.ErrNotSupported[protocol.ID])):
+	case errors.As(err, new(multistream.ErrNotSupported[protocol.ID])), code == network.StreamProtocolNegotiationFailed:
 		return reasonNoNode
-	case !errors.As(err, &reset) || !reset.Remote:
-		return err.Error()
-	case reset.ErrorCode == network.StreamProtocolNegotiationFailed:
-		return reasonNoNode
-	case reset.ErrorCode == network.StreamProtocolViolation:
+	case code == network.StreamProtocolViolation:
 		return reasonCannotDecode
-	case reset.ErrorCode == network.StreamGated:
+	case code == network.StreamGated:
 		return "it refuses to speak with this node: it may have a list of those that it allows, or want a certificate of an operator"
 	case records.RefusalReason(err) != "":
 		return "it refuses this node's certificate, " + records.RefusalReason(err)
