@@ -57,11 +57,12 @@ func limitConfig(maxLinks int, scale func(*rcmgr.ScalingLimitConfig) rcmgr.Concr
 	conns := max(512, 6*maxLinks) + 2*links.ClientsPerLink*maxLinks
 	streams := 8 * conns
 	dials := rcmgr.LimitVal(swarm.DefaultPerPeerRateLimit)
+	defaults := base.ToPartialLimitConfig()
 	lift := rcmgr.PartialLimitConfig{
-		System:    atLeast(base.ToPartialLimitConfig().System, conns, streams),
-		Transient: atLeast(base.ToPartialLimitConfig().Transient, conns/2, streams/4),
+		System:    atLeast(defaults.System, conns, streams),
+		Transient: atLeast(defaults.Transient, conns/2, streams/4),
 		// Every link has an inbound and an outbound stream of the same protocol.
-		ProtocolDefault: withStreams(base.ToPartialLimitConfig().ProtocolDefault, 2*conns),
+		ProtocolDefault: withStreams(defaults.ProtocolDefault, 2*conns),
 		// Dials to a moved peer's former addresses must leave room for the one that works.
 		PeerDefault: rcmgr.ResourceLimits{Conns: 2 * dials, ConnsOutbound: 2 * dials, FD: 2 * dials},
 		Service: map[string]rcmgr.ResourceLimits{serviceName: {
@@ -72,7 +73,7 @@ func limitConfig(maxLinks int, scale func(*rcmgr.ScalingLimitConfig) rcmgr.Concr
 			Streams: 64, StreamsInbound: 32, StreamsOutbound: 32, Memory: 8 << 20,
 		}},
 	}
-	liftRelay(&lift, base.ToPartialLimitConfig(), links.ClientsPerLink*maxLinks)
+	liftRelay(&lift, defaults, links.ClientsPerLink*maxLinks)
 	return lift.Build(base)
 }
 
