@@ -199,19 +199,13 @@ func (s SeedFile) each(ctx context.Context, found func([]peer.AddrInfo)) error {
 }
 
 // unanswered wraps the error of a source that failed to respond, and so may know seeds that it did
-// not return.
-type unanswered struct{ error }
-
-// Unwrap returns the cause.
-func (u unanswered) Unwrap() error { return u.error }
-
-// Is marks the error for package rejoin. The node then does not start a new overlay.
-func (unanswered) Is(target error) bool { return target == bootstrap.ErrNoResponse }
+// not return. Package rejoin then does not start a new overlay.
+func unanswered(err error) error { return overlay.Mark(err, bootstrap.ErrNoResponse) }
 
 // markUnanswered wraps err as unanswered if a DNS query got no response.
 func markUnanswered(err error) error {
 	if errors.Is(err, bootstrap.ErrDNSFailed) {
-		return unanswered{err}
+		return unanswered(err)
 	}
 	return err
 }
@@ -242,7 +236,7 @@ func querySource(ctx context.Context, s SeedSource, found func([]peer.AddrInfo))
 	if err == nil || len(infos) > 0 || bootstrap.IsDefinitive(err) {
 		return err
 	}
-	return unanswered{err}
+	return unanswered(err)
 }
 
 // NewSecret returns a random secret for [WithSecret]: 26 letters and digits.

@@ -41,30 +41,30 @@ var (
 )
 
 // Indeterminate wraps the error of a call with an unknown outcome, so that it matches ErrUnknown.
-func Indeterminate(err error) error { return indeterminate{err} }
+func Indeterminate(err error) error { return Mark(err, ErrUnknown) }
 
-type indeterminate struct{ error }
+// Mark makes err also match target, without changing its text.
+func Mark(err, target error) error { return markedError{err, target} }
 
-func (indeterminate) Is(target error) bool { return target == ErrUnknown }
-func (e indeterminate) Unwrap() error      { return e.error }
+type markedError struct {
+	error
+	target error
+}
+
+func (e markedError) Is(target error) bool { return target == e.target }
+func (e markedError) Unwrap() error        { return e.error }
 
 // DoubtError adds the doubts of this node and of another root to the error of an unknown result.
 func DoubtError(err error, own, root absence.Doubt) error {
 	err = fmt.Errorf("%w: %s", err, absence.Explain(own, root))
 	if cmp.Or(own, root).Lasts() {
-		return lastingError{err}
+		return Mark(err, ErrLasting)
 	}
 	return err
 }
 
 // ErrLasting matches an unknown result that a retry in the next seconds would only repeat.
 var ErrLasting = errors.New("the doubt will last")
-
-// A lastingError makes an error match ErrLasting, without changing its text.
-type lastingError struct{ error }
-
-func (e lastingError) Is(target error) bool { return target == ErrLasting }
-func (e lastingError) Unwrap() error        { return e.error }
 
 // IsPermanent reports whether a retry is useless, because this node is not a member or the peer's
 // release lacks the application.
@@ -117,13 +117,7 @@ func (e *BusyError) Unwrap() error { return ErrBusy }
 var ErrPeerBusy = errors.New("a peer is busy")
 
 // ErrPeerJoining reports that a node cannot reply itself yet. It matches ErrBusy and ErrPeerBusy.
-var ErrPeerJoining error = peerBusyError{fmt.Errorf("%w: the peer is still joining", ErrBusy)}
-
-// A peerBusyError makes an error match ErrPeerBusy, without changing its text.
-type peerBusyError struct{ error }
-
-func (e peerBusyError) Is(target error) bool { return target == ErrPeerBusy }
-func (e peerBusyError) Unwrap() error        { return e.error }
+var ErrPeerJoining = Mark(fmt.Errorf("%w: the peer is still joining", ErrBusy), ErrPeerBusy)
 
 func busyError(o *env.Outcome) error {
 	var err error = &BusyError{o.RetryAfter}
@@ -131,7 +125,7 @@ func busyError(o *env.Outcome) error {
 		err = fmt.Errorf("%w: %s", err, o.Error)
 	}
 	if o.PeerBusy {
-		return peerBusyError{err}
+		return Mark(err, ErrPeerBusy)
 	}
 	return err
 }
@@ -275,7 +269,7 @@ var statusErrors = map[env.Status]error{
 // OutcomeError returns the error for an outcome, or nil if its status is env.OK.
 func OutcomeError(o *env.Outcome) error {
 	if o.Lasting {
-		return lastingError{statusError(o)}
+		return Mark(statusError(o), ErrLasting)
 	}
 	return statusError(o)
 }

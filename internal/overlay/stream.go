@@ -307,7 +307,7 @@ var streamRefusals = map[network.StreamErrorCode]error{
 }
 
 // errNotServed matches ErrUnknown, as for a message, because other servers may exist.
-var errNotServed error = indeterminate{errors.New("the server no longer publishes the object")}
+var errNotServed = Indeterminate(errors.New("the server no longer publishes the object"))
 
 // OpenStreamTo opens a direct stream to a given node.
 func (n *Node) OpenStreamTo(ctx context.Context, node peer.AddrInfo, g idspace.ID, app string) (network.Stream, error) {
