@@ -246,10 +246,6 @@ func CheckApp(op string, key pointers.Key) error {
 		ErrOption, len(key.App), wire.MaxApp)}
 }
 
-func payloadError(payload []byte) error {
-	return fmt.Errorf("%w: %d bytes, at most %d allowed", ErrPayloadTooLarge, len(payload), wire.MaxPayload)
-}
-
 // statusErrors maps the status of a failed core request to its error.
 var statusErrors = map[env.Status]error{
 	env.Absent:         ErrNotFound,

@@ -17,7 +17,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
-	"github.com/tapestry-dolr/tapestry/publish/pointers"
 	"github.com/tapestry-dolr/tapestry/surrogate/absence"
 )
 
@@ -69,11 +68,8 @@ func (n *Node) QueryAll(ctx context.Context, to Prefix, app string, payload []by
 }
 
 func (n *Node) multicast(ctx context.Context, op string, to Prefix, app string, payload []byte) (*env.Outcome, error) {
-	if err := CheckApp(op, pointers.Key{App: app}); err != nil {
+	if err := checkMessage(op, &env.SendRequest{App: app, Payload: payload}); err != nil {
 		return nil, err
-	}
-	if len(payload) > wire.MaxPayload {
-		return nil, &OpError{Op: op, Err: payloadError(payload)}
 	}
 	ctx, cancel := WithDefaultTimeout(ctx)
 	defer cancel()

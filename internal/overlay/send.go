@@ -115,7 +115,7 @@ func checkMessage(op string, req *env.SendRequest) error {
 		return err
 	}
 	if len(req.Payload) > wire.MaxPayload {
-		return &OpError{Op: op, ID: req.Key, Err: payloadError(req.Payload)}
+		return &OpError{Op: op, ID: req.Key, Err: fmt.Errorf("%w: %d bytes, at most %d allowed", ErrPayloadTooLarge, len(req.Payload), wire.MaxPayload)}
 	}
 	return nil
 }
