@@ -12,7 +12,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 
-	"github.com/tapestry-dolr/tapestry/internal/base/lru"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
@@ -165,7 +164,7 @@ func (n *Node) ReplicaOf(r env.Replica) (Replica, error) {
 	if r.Record == nil { // The server is this node.
 		return at, nil
 	}
-	s, err := n.servers.decode(r)
+	s, err := n.decode(r)
 	if err != nil {
 		return at, &OpError{Op: "locate", ID: r.Server, Err: err}
 	}
@@ -182,21 +181,16 @@ func (n *Node) RecordOf(r env.Replica) *wire.NodeRecord {
 	if r.Record == nil {
 		return nil
 	}
-	s, err := n.servers.decode(r)
+	s, err := n.decode(r)
 	if err != nil {
 		return nil
 	}
 	return s.record
 }
 
-// maxDecodedServers is the capacity of a serverCache.
+// maxDecodedServers is the number of recently used servers whose decoded node records are cached,
+// because parsing their addresses is a large part of a call's CPU time.
 const maxDecodedServers = 64
-
-// A serverCache holds the decoded node records of recently used servers, because parsing their
-// addresses is a large part of a call's CPU time. It is safe for concurrent use.
-type serverCache struct {
-	entries lru.Cache[idspace.ID, *decodedServer]
-}
 
 // A decodedServer is immutable.
 type decodedServer struct {
@@ -205,13 +199,9 @@ type decodedServer struct {
 	peer   peer.AddrInfo
 }
 
-func newServerCache() serverCache {
-	return serverCache{lru.MustNew[idspace.ID, *decodedServer](maxDecodedServers)}
-}
-
 // decode decodes r.Record, which must not be nil.
-func (c serverCache) decode(r env.Replica) (*decodedServer, error) {
-	if s, ok := c.entries.Get(r.Server); ok && bytes.Equal(s.signed.Payload, r.Record.Payload) && bytes.Equal(s.signed.PublicKey, r.Record.PublicKey) {
+func (n *Node) decode(r env.Replica) (*decodedServer, error) {
+	if s, ok := n.servers.Get(r.Server); ok && bytes.Equal(s.signed.Payload, r.Record.Payload) && bytes.Equal(s.signed.PublicKey, r.Record.PublicKey) {
 		return s, nil
 	}
 	record, err := r.Record.Node()
@@ -223,7 +213,7 @@ func (c serverCache) decode(r env.Replica) (*decodedServer, error) {
 		return nil, err
 	}
 	s := &decodedServer{r.Record, record, info}
-	c.entries.Add(r.Server, s)
+	n.servers.Add(r.Server, s)
 	return s, nil
 }
 

@@ -27,6 +27,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/base/lru"
 	"github.com/tapestry-dolr/tapestry/internal/overlay/choice"
 	"github.com/tapestry-dolr/tapestry/internal/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/addrs"
@@ -66,7 +67,7 @@ type Node struct {
 	store          *boundedStore
 	chooser        *choice.Chooser
 	streams        streamQueues
-	servers        serverCache
+	servers        lru.Cache[idspace.ID, *decodedServer]
 	multicasts     sync.Map              // a semaphore of maxMulticastBytes for each application
 	awaitsContacts atomic.Bool           // Bootstrap has been called on a node without contacts
 	bootstrapped   atomic.Bool           // Bootstrap has made its request
@@ -81,7 +82,8 @@ func WithDialBackoff(ctx context.Context) context.Context { return nodehost.With
 
 // New returns a Node that does not run yet, so that the features can first load their state.
 func New(cfg Config) *Node {
-	n := &Node{Config: cfg, lifecycle: newLifecycle(), Self: IDOf(cfg.Host.ID()), Jobs: job.NewGroup(), servers: newServerCache()}
+	n := &Node{Config: cfg, lifecycle: newLifecycle(), Self: IDOf(cfg.Host.ID()), Jobs: job.NewGroup()}
+	n.servers = lru.MustNew[idspace.ID, *decodedServer](maxDecodedServers)
 	n.Retrier = newRetrier(n.Jobs.Context())
 	n.store = newBoundedStore(cfg.Store)
 	if cfg.Store != nil {
