@@ -133,6 +133,17 @@ func (n *Node) Spawn(f func(context.Context)) bool {
 	return n.Jobs.Go(func() { f(n.Jobs.Context()) })
 }
 
+// GoWhenReady runs f in a goroutine of g once the node has joined, unless g stops first.
+func (n *Node) GoWhenReady(g *job.Group, f func(context.Context)) {
+	g.Go(func() {
+		select {
+		case <-n.Ready():
+			f(g.Context())
+		case <-g.Done():
+		}
+	})
+}
+
 // SaltedKeys returns the keys whose roots are responsible for g.
 func (c *Config) SaltedKeys(g idspace.ID) []idspace.ID {
 	keys := make([]idspace.ID, c.Roots)

@@ -92,7 +92,7 @@ func (s *Service) Start() {
 		s.node.Handle(DelegateApp, overlay.Handler{Deliver: s.handleDelegationQuery})
 	}
 	if s.cfg.MaxObjects > 0 {
-		s.group.Go(func() { s.reconcile(s.group.Context()) })
+		s.node.GoWhenReady(s.group, s.reconcile)
 		s.group.Go(func() { s.monitor(s.group.Context()) })
 	}
 }
@@ -150,10 +150,6 @@ func (s *Service) Conditions() []health.Condition {
 // reconcile keeps the published objects in sync with the store until ctx is done. Its first round
 // republishes the guests' objects after a restart.
 func (s *Service) reconcile(ctx context.Context) {
-	select {
-	case <-s.node.Ready():
-	case <-ctx.Done():
-	}
 	store := s.store
 	for ctx.Err() == nil {
 		unused, departed, err := store.Expire(ctx, time.Now())

@@ -57,13 +57,7 @@ func openMember(ctx context.Context, s *Service) (*Member, error) {
 // start starts the background work.
 func (m *Member) start() {
 	for _, run := range []func(context.Context){m.ads.run, m.votes.run, m.checks.run, m.checks.watchRivals} {
-		m.group.Go(func() {
-			select {
-			case <-m.service.node.Ready():
-				run(m.group.Context())
-			case <-m.group.Done():
-			}
-		})
+		m.service.node.GoWhenReady(m.group, run)
 	}
 }
 

@@ -165,18 +165,13 @@ func (s *Service) Start() {
 	for _, st := range s.dormant { // unordered: the record has a set of applications
 		s.advertise(st.App)
 	}
-	s.group.Go(func() {
-		select {
-		case <-s.node.Ready():
-		case <-s.group.Done():
-			return
-		}
+	s.node.GoWhenReady(s.group, func(ctx context.Context) {
 		for _, st := range restored {
-			s.group.Go(func() { st.monitor.run(s.group.Context(), s.Dial) })
+			s.group.Go(func() { st.monitor.run(ctx, s.Dial) })
 		}
 		s.withdrawDormant()
-		s.group.Go(func() { s.runs.run(s.group.Context()) })
-		s.placer.run(s.group.Context(), func() {
+		s.group.Go(func() { s.runs.run(ctx) })
+		s.placer.run(ctx, func() {
 			s.pruneApps()
 			s.runs.wake.Notify()
 		})

@@ -95,13 +95,7 @@ func (s *Service) Start() {
 	s.node.Handle(valueApp, overlay.Handler{Deliver: s.handle})
 	s.SetWeigher(counterApp, func([]byte) int { return 0 }) // The limit on writers bounds a counter.
 	s.node.HandleMerge(counterApp, mergeCounters)
-	s.group.Go(func() {
-		select {
-		case <-s.node.Ready():
-			s.replicate(s.group.Context())
-		case <-s.group.Done():
-		}
-	})
+	s.node.GoWhenReady(s.group, s.replicate)
 	s.group.Go(func() { s.writers.expire(s.group.Context()) })
 }
 
