@@ -2,8 +2,6 @@ package journal
 
 import (
 	"encoding/base32"
-	"encoding/binary"
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"strings"
@@ -44,11 +42,7 @@ func keyOf(k pointers.Key) datastore.Key {
 
 // encode returns the stored value of a record: the state, and a checksum of key and state.
 func encode(at datastore.Key, s State) []byte {
-	return binary.BigEndian.AppendUint32([]byte{byte(s)}, checksum(at, s))
-}
-
-func checksum(at datastore.Key, s State) uint32 {
-	return crc32.Checksum(append(at.Bytes(), byte(s)), castagnoli)
+	return seal(at, []byte{byte(s)})
 }
 
 // decode parses a record from its datastore key and value.
@@ -72,11 +66,11 @@ func decodeState(at datastore.Key, value []byte) (State, error) {
 	if len(value) != 5 {
 		return None, fmt.Errorf("%d bytes, want 5", len(value))
 	}
+	if _, err := unseal(at, value); err != nil {
+		return None, err
+	}
 	s := State(value[0])
-	switch {
-	case binary.BigEndian.Uint32(value[1:]) != checksum(at, s):
-		return None, errors.New("checksum mismatch")
-	case s != Published && s != Withdrawn:
+	if s != Published && s != Withdrawn {
 		return None, fmt.Errorf("state %q, want 'p' or 'w'", s)
 	}
 	return s, nil
