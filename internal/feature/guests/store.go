@@ -76,20 +76,15 @@ type sum [sha256.Size]byte
 
 // openStore returns a Store for up to maxObjects objects, with the records persisted below prefix.
 // If store is nil, nothing is persisted.
-func openStore(ctx context.Context, store datastore.Batching, prefix string, maxObjects int) (*Store, error) {
+func openStore(ctx context.Context, store datastore.Batching, prefix string, maxObjects int) (_ *Store, err error) {
 	s := &Store{maxObjects: maxObjects, writing: job.NewMutex(), records: make(map[sum]*Record), byGUID: make(map[idspace.ID][]*Record), byPeer: make(map[peer.ID]*guest)}
 	if store == nil {
 		return s, nil
 	}
 	s.store, s.reached = namespace.Wrap(store, datastore.NewKey(prefix)), namespace.Wrap(store, datastore.NewKey(prefix+"-reached"))
-	found, err := s.store.Query(ctx, query.Query{})
-	if err != nil {
-		return nil, err
-	}
-	defer found.Close()
-	for e := range found.Next() {
-		if e.Error != nil {
-			return nil, e.Error
+	for e, err := range datastore.QueryIter(ctx, s.store, query.Query{}) {
+		if err != nil {
+			return nil, err
 		}
 		signed := new(wire.GuestWord)
 		r, err := Record{}, proto.Unmarshal(e.Value, signed)
