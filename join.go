@@ -112,6 +112,8 @@ func (s parsedSeeds) each(ctx context.Context, found func([]peer.AddrInfo)) erro
 	return errors.Join(s.invalid, markUnanswered(bootstrap.Lookup(ctx, s.resolver, s.seeds, found)))
 }
 
+func (s parsedSeeds) parse() parsedSeeds { return s }
+
 // SeedAddrs is a [SeedSource] that resolves multiaddrs, with or without a peer ID. For
 // /dnsaddr/NAME, the TXT records of _dnsaddr.NAME list the seeds or further names.
 type SeedAddrs struct {
@@ -182,21 +184,13 @@ func (n *Node) SetSeeds(sources ...SeedSource) {
 
 // A streamingSource reports seeds as it finds them, before its lookup has finished.
 type streamingSource interface {
-	each(ctx context.Context, found func([]peer.AddrInfo)) error
+	parse() parsedSeeds
 }
 
 var (
 	_ streamingSource = SeedAddrs{}
 	_ streamingSource = SeedFile{}
 )
-
-func (s SeedAddrs) each(ctx context.Context, found func([]peer.AddrInfo)) error {
-	return s.parse().each(ctx, found)
-}
-
-func (s SeedFile) each(ctx context.Context, found func([]peer.AddrInfo)) error {
-	return s.parse().each(ctx, found)
-}
 
 // unanswered wraps the error of a source that failed to respond, and so may know seeds that it did
 // not return. Package rejoin then does not start a new overlay.
@@ -229,7 +223,7 @@ func combineSources(sources []SeedSource) bootstrap.Source {
 // querySource passes the seeds of one source to found, incrementally if the source supports that.
 func querySource(ctx context.Context, s SeedSource, found func([]peer.AddrInfo)) error {
 	if s, ok := s.(streamingSource); ok {
-		return s.each(ctx, found)
+		return s.parse().each(ctx, found)
 	}
 	infos, err := s.Seeds(ctx)
 	found(infos)
