@@ -153,7 +153,7 @@ func New(cfg Config) *Driver {
 		cache := newDNSCache(cfg.Jobs, madns.DefaultResolver)
 		d.resolver, _ = madns.NewResolver(madns.WithDefaultResolver(cache)) // The option never fails.
 	}
-	d.peers = peers{book: cfg.Book, isMember: cfg.IsMember, isRemoved: cfg.IsRemoved, isRemote: cfg.Traversal.IsRemote}
+	d.peers = peers{cfg: &d.cfg}
 	d.machine = recovery.New(cfg.Machine, &d.peers, cfg.Random)
 	d.standing.Store(new(absence.Standing))
 	d.setLocalPeers()
@@ -275,10 +275,7 @@ func (d *Driver) await(ctx context.Context, done func() bool) error {
 
 // peers implements recovery.Peers. It is guarded by Driver.mu.
 type peers struct {
-	book      *records.Book
-	isMember  func(peer.ID) bool
-	isRemote  func(peer.ID) bool
-	isRemoved func(idspace.ID) bool
+	cfg *Config
 
 	neighbors []idspace.ID
 	met       bool // there has been a neighbor
@@ -288,7 +285,7 @@ type peers struct {
 func (p *peers) Neighbors() []idspace.ID { return slices.Clone(p.neighbors) }
 
 func (p *peers) Role(id idspace.ID) (recovery.Role, bool) {
-	switch r := p.book.Record(id); {
+	switch r := p.cfg.Book.Record(id); {
 	case r.GetClient():
 		return recovery.Client, true
 	case r.GetInterim():
@@ -299,22 +296,22 @@ func (p *peers) Role(id idspace.ID) (recovery.Role, bool) {
 }
 
 func (p *peers) Admitted(id idspace.ID) bool {
-	who, known := p.book.Peer(id)
-	return known && p.isMember(who)
+	who, known := p.cfg.Book.Peer(id)
+	return known && p.cfg.IsMember(who)
 }
 
 func (p *peers) IsRemote(id idspace.ID) bool {
-	who, known := p.book.Peer(id)
-	return known && p.isRemote(who)
+	who, known := p.cfg.Book.Peer(id)
+	return known && p.cfg.Traversal.IsRemote(who)
 }
 
-func (p *peers) IsRemoved(id idspace.ID) bool { return p.isRemoved(id) }
+func (p *peers) IsRemoved(id idspace.ID) bool { return p.cfg.IsRemoved(id) }
 
-func (p *peers) Members(limit int) []idspace.ID { return p.book.Members(limit) }
+func (p *peers) Members(limit int) []idspace.ID { return p.cfg.Book.Members(limit) }
 
 func (p *peers) count() (links, members int) {
 	for _, id := range p.neighbors {
-		if !p.book.Record(id).NeedsRouters() {
+		if !p.cfg.Book.Record(id).NeedsRouters() {
 			members++
 		}
 	}
