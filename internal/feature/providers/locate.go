@@ -63,13 +63,13 @@ func (s *Service) Locate(ctx context.Context, key pointers.Key, l overlay.Lookup
 			err = f.offerUnreachable(redirectOf(ctx))
 		}
 		if f.queryErr != nil && errors.Is(err, overlay.ErrNotFound) && !f.isExplainedBy(err) {
-			err = &overlay.OpError{Op: "locate", ID: key.GUID, Err: fmt.Errorf("%w: %w", overlay.ErrUnknown, f.queryErr)}
+			err = f.opError(fmt.Errorf("%w: %w", overlay.ErrUnknown, f.queryErr))
 		}
 		if err == nil && f.queryErr != nil && l.ReportIncomplete && (l.WantsEveryServer() || f.briefly != nil) {
-			err = &overlay.OpError{Op: "locate", ID: key.GUID, Err: fmt.Errorf("%w: %v", overlay.ErrIncomplete, f.queryErr)}
+			err = f.opError(fmt.Errorf("%w: %v", overlay.ErrIncomplete, f.queryErr))
 		}
 		if errors.Is(err, overlay.ErrIncomplete) && !f.offered {
-			err = &overlay.OpError{Op: "locate", ID: key.GUID, Err: overlay.ErrUnknown}
+			err = f.opError(overlay.ErrUnknown)
 		}
 		if !f.offered {
 			s.results.count(ctx, err)
@@ -114,7 +114,7 @@ func (f *finder) searchAll(ctx context.Context, l overlay.Lookup) error {
 	if doubt := f.service.node.Doubt(); doubt != absence.None {
 		err = overlay.DoubtError(overlay.ErrUnknown, doubt, absence.None)
 	}
-	return &overlay.OpError{Op: "locate", ID: f.object.GUID, Err: err}
+	return f.opError(err)
 }
 
 // search makes one lookup, and yields the providers behind the servers found. If untilAny is set,
@@ -130,6 +130,10 @@ func (f *finder) search(ctx context.Context, l overlay.Lookup, untilAny bool) er
 
 func (f *finder) fail(r env.Replica, err error) {
 	f.queryErr, f.failed = err, append(f.failed, r.Server)
+}
+
+func (f *finder) opError(err error) error {
+	return &overlay.OpError{Op: "locate", ID: f.object.GUID, Err: err}
 }
 
 // isExplainedBy reports whether err says that the only server whose query has failed is dead.

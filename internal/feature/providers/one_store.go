@@ -132,7 +132,7 @@ func (r *race) await(late <-chan time.Time) {
 // offerUnreachable yields f.unreachable unless the client has an origin. It may have a proxy.
 func (f *finder) offerUnreachable(client Redirect) error {
 	if client.HasOrigin {
-		return &overlay.OpError{Op: "locate", ID: f.object.GUID, Err: fmt.Errorf("%w: %w", overlay.ErrUnknown, ErrUnreachable)}
+		return f.opError(fmt.Errorf("%w: %w", overlay.ErrUnknown, ErrUnreachable))
 	}
 	f.offered, f.stopped = true, true
 	f.yield(*f.unreachable, nil)
