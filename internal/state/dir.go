@@ -229,7 +229,7 @@ func writeFile(path string, data []byte) error {
 		return nil
 	}
 	if err := atomicfile.Write(path, data); err != nil {
-		return fmt.Errorf("state directory: %w", withAdvice(filepath.Dir(path), err))
+		return dirError(filepath.Dir(path), err)
 	}
 	return nil
 }
