@@ -9,6 +9,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
+	"github.com/tapestry-dolr/tapestry/internal/p2p/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/records"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
@@ -42,7 +43,7 @@ func (cn *connector) group(id idspace.ID, record *wire.SignedRecord) string {
 // owner. For IPv6 it is the autonomous system, or the /32 if that is unknown. DNS names, relayed
 // addresses and private addresses get "".
 func groupOf(a multiaddr.Multiaddr) string {
-	if _, err := a.ValueForProtocol(multiaddr.P_CIRCUIT); err == nil || !manet.IsPublicAddr(a) {
+	if addrs.IsRelayed(a) || !manet.IsPublicAddr(a) {
 		return ""
 	}
 	ip, err := manet.ToIP(a)
