@@ -43,7 +43,7 @@ func Replicas(t *testing.T, n *tapestry.Node, g tapestry.GUID, opts ...tapestry.
 // send a message to it.
 func CheckAllReachable(t *testing.T, nodes []*tapestry.Node) {
 	for i, n := range nodes {
-		g := tapestry.GUIDFromBytes(fmt.Appendf(nil, "object %d", i))
+		g := Object(i)
 		if err := n.PublishObject(t.Context(), g, "greeter"); err != nil {
 			t.Errorf("host %d: %v", i, err)
 		}
