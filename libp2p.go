@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"slices"
 	"time"
 
 	"github.com/ipfs/go-cid"
@@ -109,12 +108,9 @@ func (r *Routing) Withdraw(ctx context.Context, c cid.Cid) error {
 
 // ProvideMany is like [Routing.Provide] for many multihashes, which it publishes in batches.
 func (r *Routing) ProvideMany(ctx context.Context, keys []multihash.Multihash) error {
-	if slices.ContainsFunc(keys, func(k multihash.Multihash) bool { return len(k) == 0 }) {
-		return routingError("provide", errNoKey)
-	}
-	guids := make([]GUID, len(keys))
-	for i, k := range keys {
-		guids[i] = GUIDFromMultihash(k)
+	guids, err := guidsOf(keys)
+	if err != nil {
+		return err
 	}
 	return r.call(ctx, func() error {
 		_, err := stack.Of(r.node).Publisher.ProvideMany(ctx, guids, publisher.Observer{})
@@ -269,13 +265,22 @@ func (r *Routing) RefreshSchedule() error {
 
 var errNoKey = fmt.Errorf("%w: an empty multihash", ErrOption)
 
-func (r *Routing) order(o publisher.Order, keys []multihash.Multihash) error {
+// guidsOf returns the GUIDs of keys, none of which may be empty.
+func guidsOf(keys []multihash.Multihash) ([]GUID, error) {
 	gs := make([]GUID, len(keys))
 	for i, k := range keys {
 		if len(k) == 0 {
-			return routingError("provide", errNoKey)
+			return nil, routingError("provide", errNoKey)
 		}
 		gs[i] = GUIDFromMultihash(k)
+	}
+	return gs, nil
+}
+
+func (r *Routing) order(o publisher.Order, keys []multihash.Multihash) error {
+	gs, err := guidsOf(keys)
+	if err != nil {
+		return err
 	}
 	if err := stack.Of(r.node).Publisher.Enqueue(o, gs); err != nil {
 		return routingError("provide", err)
