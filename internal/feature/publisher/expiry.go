@@ -89,7 +89,7 @@ func (p *Publisher) withJournal(ctx context.Context, task func(context.Context) 
 }
 
 // KeepWhile keeps expired objects published, without a record in the journal, if inUse returns true
-// for them. The caller withdraws them with unpublishUnusedOp. It must be called before Start.
+// for them. The caller withdraws them with ReleaseOp. It must be called before Start.
 func (p *Publisher) KeepWhile(inUse func(idspace.ID) bool) { p.inUse = inUse }
 
 // sweep periodically withdraws the expired objects, until ctx is done.

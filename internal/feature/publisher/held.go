@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
-	"github.com/tapestry-dolr/tapestry/internal/feature/publisher/foreach"
 	"github.com/tapestry-dolr/tapestry/internal/feature/publisher/journal"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/protocol/catalog"
@@ -22,12 +21,6 @@ import (
 // To publish such an object, first make held return true for it, then call AwaitWithdrawals, and
 // then use VolatilePublishOp.
 func (p *Publisher) KeepHeld(held func(pointers.Key) bool) { p.held = held }
-
-// ReleaseOp returns the bulk operation that withdraws objects of app that are no longer held,
-// unless PublishesItself.
-func (p *Publisher) ReleaseOp(app string) foreach.Operation {
-	return p.unpublishUnusedOp(func(g idspace.ID) bool { return app == ProvidersApp && p.inUse(g) })
-}
 
 // PublishesItself reports whether an object is in the journal, or is provided once or for a guest.
 func (p *Publisher) PublishesItself(ctx context.Context, key pointers.Key) bool {

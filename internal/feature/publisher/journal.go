@@ -12,7 +12,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/feature/publisher/journal"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/protocol/catalog"
-	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/lease"
 	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
@@ -191,27 +190,27 @@ func (p *Publisher) replayedWithdrawal() change {
 	}
 }
 
-// unpublishUnusedOp returns the bulk operation that withdraws objects unless they are still in use.
-// An object is in use if the journal lists it as published, or if inUse returns true for it. The
-// Publisher must have a datastore.
+// ReleaseOp returns the bulk operation that withdraws objects of app that are no longer held,
+// unless PublishesItself. The Publisher must have a datastore.
 //
-// To publish an object concurrently without the journal, first make inUse return true for it, then
-// call AwaitWithdrawals, and then publish.
-func (p *Publisher) unpublishUnusedOp(inUse func(idspace.ID) bool) foreach.Operation {
+// To publish an object concurrently without the journal, first make the function of KeepHeld or
+// KeepWhile return true for it, then call AwaitWithdrawals, and then publish.
+func (p *Publisher) ReleaseOp(app string) foreach.Operation {
+	inUse := func(key pointers.Key) bool { return app == ProvidersApp && p.inUse(key.GUID) }
 	return operation(p.withdraw, change{
 		op: "unpublish", kind: kindWithdraw,
 		choose: func(ctx context.Context, entries *journal.Entries) ([]pointers.Key, error) {
 			keys, err := entries.InState(ctx, journal.None, journal.Withdrawn)
-			return slices.DeleteFunc(keys, func(key pointers.Key) bool { return inUse(key.GUID) }), err
+			return slices.DeleteFunc(keys, inUse), err
 		},
 		finish: func(ctx context.Context, _ []pointers.Key, failed failures) {
 			// A new publish may have superseded the withdrawal.
-			maps.DeleteFunc(failed, func(key pointers.Key, _ error) bool { return inUse(key.GUID) || p.isJournaled(ctx, key) })
+			maps.DeleteFunc(failed, func(key pointers.Key, _ error) bool { return inUse(key) || p.isJournaled(ctx, key) })
 		},
 	})
 }
 
-// AwaitWithdrawals waits until any operation from unpublishUnusedOp that has found one of keys
+// AwaitWithdrawals waits until any operation from ReleaseOp that has found one of keys
 // unused has submitted its withdrawal. A later publish then reaches the core after the withdrawal.
 func (p *Publisher) AwaitWithdrawals(ctx context.Context, keys []pointers.Key) error {
 	return p.journaling.Do(ctx, overlay.StoreGrace, func() { p.journal.Lock(keys...).Unlock() })
