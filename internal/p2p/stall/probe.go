@@ -102,7 +102,7 @@ func (m *Monitor) hasStalled(c *conn, size probeSize) bool {
 // firstProbe reports whether c fails a probe of the given size. A congested link makes all its
 // connections suspect, so large probes take turns, and use at most a fifth of its time.
 func (m *Monitor) firstProbe(c *conn, size probeSize) (failed bool) {
-	failed = m.fails(c, smallProbe, 0)
+	failed = m.fails(c, smallProbe)
 	if failed || size == smallProbe || !c.quic {
 		return failed
 	}
@@ -112,7 +112,7 @@ func (m *Monitor) firstProbe(c *conn, size probeSize) (failed bool) {
 		return false
 	}
 	start := time.Now()
-	failed = m.fails(c, largeProbe, 0)
+	failed = m.fails(c, largeProbe)
 	rest := 4 * time.Since(start)
 	if failed {
 		rest = 0
@@ -131,11 +131,11 @@ func (m *Monitor) isFlowControlled(c *conn, handshake time.Duration) bool {
 		return false
 	}
 	for range 3 {
-		if m.fails(c, emptyProbe, 0) {
+		if m.fails(c, emptyProbe) {
 			return false
 		}
 	}
-	if m.fails(c, smallProbe, 0) {
+	if m.fails(c, smallProbe) {
 		return true
 	}
 	// The small probe also passes if a reader has just resumed, but then so does a large one. Only an
@@ -146,9 +146,9 @@ func (m *Monitor) isFlowControlled(c *conn, handshake time.Duration) bool {
 }
 
 // fails reports whether a probe times out while c makes no progress. Any other error is a response
-// or a local failure. handshake is how long a handshake with the peer takes, if that is known.
-func (m *Monitor) fails(c *conn, size probeSize, handshake time.Duration) bool {
-	return c.isFailure(m.try(c, size, handshake))
+// or a local failure.
+func (m *Monitor) fails(c *conn, size probeSize) bool {
+	return c.isFailure(m.try(c, size, 0))
 }
 
 // isFailure classifies the result of try; see fails.
@@ -221,7 +221,7 @@ func (m *Monitor) reach(c *conn, stalledSince time.Time) (ok bool, took time.Dur
 	p := c.node()
 	if c.quic && m.overlay.IsClient(p) {
 		// It dials again or is reached through a relay, so any proof that it is running will do.
-		return time.Since(stalledSince) > quicIdleTimeout || !m.fails(c, smallProbe, 0), 0
+		return time.Since(stalledSince) > quicIdleTimeout || !m.fails(c, smallProbe), 0
 	}
 	priority, at := env.Background, m.addrsBeside(p, c, multiaddr.P_TCP)
 	streams, _ := m.dataStreams(c)
