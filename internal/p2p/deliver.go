@@ -32,10 +32,9 @@ type Inbound struct {
 	Key           idspace.ID // the routing key
 	Multicast     bool       // the message is for all nodes under a prefix of Key
 	EnRoute       bool       // see env.Upcall.Interceptable
-	Call          env.Call
-	ID            uint64 // the same in each delivery of the message
-	Missed        uint64 // earlier messages of RouteToAll that this node has skipped
-	Span          []byte // the sender's tracing span (see wire.AppMessage)
+	ID            uint64     // the same in each delivery of the message
+	Missed        uint64     // earlier messages of RouteToAll that this node has skipped
+	Span          []byte     // the sender's tracing span (see wire.AppMessage)
 	Payload       []byte
 }
 
@@ -129,7 +128,7 @@ func panics(app, text string, handler func()) (panicked bool) {
 }
 
 func inbound(u *env.Upcall) Inbound {
-	m := Inbound{From: u.From, By: u.PrevHop, App: u.App, GUID: u.GUID, Key: u.Key, Multicast: u.For == env.Multicast, Call: u.Call, ID: u.ID, Span: u.Span, Payload: u.Payload}
+	m := Inbound{From: u.From, By: u.PrevHop, App: u.App, GUID: u.GUID, Key: u.Key, Multicast: u.For == env.Multicast, ID: u.ID, Span: u.Span, Payload: u.Payload}
 	m.EnRoute = u.Interceptable
 	m.Authenticated = u.Verified
 	if len(u.Prefix) > 0 {

@@ -237,7 +237,7 @@ func (r streamReceiver) Start(m msgstream.Message, reply func(*msgstream.Reply))
 	started := r.jobs.Go(func() {
 		defer end() // The slot also bounds the replies that wait to be written.
 		payload, err := r.apps.callHandler(ctx, h, Inbound{
-			From: r.from, By: r.from, Authenticated: true, App: m.App, GUID: m.GUID, Key: r.self, Call: env.Call(m.ID), ID: m.ID, Span: m.Span, Payload: m.Payload,
+			From: r.from, By: r.from, Authenticated: true, App: m.App, GUID: m.GUID, Key: r.self, ID: m.ID, Span: m.Span, Payload: m.Payload,
 		})
 		var result *msgstream.Reply
 		if ctx.Err() == nil { // As on the routed path, a late reply is dropped.
