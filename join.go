@@ -112,6 +112,8 @@ func (s parsedSeeds) each(ctx context.Context, found func([]peer.AddrInfo)) erro
 	return errors.Join(s.invalid, markUnanswered(bootstrap.Lookup(ctx, s.resolver, s.seeds, found)))
 }
 
+func (s parsedSeeds) parse() parsedSeeds { return s }
+
 // SeedAddrs is a [SeedSource] that resolves multiaddrs, with or without a peer ID. For
 // /dnsaddr/NAME, the TXT records of _dnsaddr.NAME list the seeds or further names.
 type SeedAddrs struct {
@@ -182,7 +184,7 @@ func (n *Node) SetSeeds(sources ...SeedSource) {
 
 // A streamingSource reports seeds as it finds them, before its lookup has finished.
 type streamingSource interface {
-	each(ctx context.Context, found func([]peer.AddrInfo)) error
+	parse() parsedSeeds
 }
 
 var (
@@ -190,28 +192,14 @@ var (
 	_ streamingSource = SeedFile{}
 )
 
-func (s SeedAddrs) each(ctx context.Context, found func([]peer.AddrInfo)) error {
-	return s.parse().each(ctx, found)
-}
-
-func (s SeedFile) each(ctx context.Context, found func([]peer.AddrInfo)) error {
-	return s.parse().each(ctx, found)
-}
-
 // unanswered wraps the error of a source that failed to respond, and so may know seeds that it did
-// not return.
-type unanswered struct{ error }
-
-// Unwrap returns the cause.
-func (u unanswered) Unwrap() error { return u.error }
-
-// Is marks the error for package rejoin. The node then does not start a new overlay.
-func (unanswered) Is(target error) bool { return target == bootstrap.ErrNoResponse }
+// not return. Package rejoin then does not start a new overlay.
+func unanswered(err error) error { return overlay.Mark(err, bootstrap.ErrNoResponse) }
 
 // markUnanswered wraps err as unanswered if a DNS query got no response.
 func markUnanswered(err error) error {
 	if errors.Is(err, bootstrap.ErrDNSFailed) {
-		return unanswered{err}
+		return unanswered(err)
 	}
 	return err
 }
@@ -235,14 +223,14 @@ func combineSources(sources []SeedSource) bootstrap.Source {
 // querySource passes the seeds of one source to found, incrementally if the source supports that.
 func querySource(ctx context.Context, s SeedSource, found func([]peer.AddrInfo)) error {
 	if s, ok := s.(streamingSource); ok {
-		return s.each(ctx, found)
+		return s.parse().each(ctx, found)
 	}
 	infos, err := s.Seeds(ctx)
 	found(infos)
 	if err == nil || len(infos) > 0 || bootstrap.IsDefinitive(err) {
 		return err
 	}
-	return unanswered{err}
+	return unanswered(err)
 }
 
 // NewSecret returns a random secret for [WithSecret]: 26 letters and digits.

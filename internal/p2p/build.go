@@ -108,10 +108,7 @@ func prepare(h nodehost.Host, cfg Config) (*Node, error) {
 	if err := records.CheckKey(key.GetPublic()); err != nil {
 		return nil, err
 	}
-	b, err := records.NewBook(records.IDOf(h.ID()), cfg.Book)
-	if err != nil {
-		return nil, err
-	}
+	b := records.NewBook(records.IDOf(h.ID()), cfg.Book)
 	certificates, own, err := records.NewCertificates(cfg.Admission, cfg.Network, h.ID(), verifiedCacheSize)
 	if err != nil {
 		return nil, err
@@ -121,10 +118,7 @@ func prepare(h nodehost.Host, cfg Config) (*Node, error) {
 		return nil, err
 	}
 	gate := records.Gate{Certificates: certificates, Secrets: secrets}
-	v, err := records.NewVerifier(cfg.Network, verifiedCacheSize, b, gate)
-	if err != nil {
-		return nil, err
-	}
+	v := records.NewVerifier(cfg.Network, verifiedCacheSize, b, gate)
 	n := &Node{
 		cfg: cfg, host: h, key: key, self: records.IDOf(h.ID()), linkProtocol: Protocol(cfg.Network),
 		clock: newClock(), jobs: job.NewGroup(), book: b, verifier: v, counts: newCounts(), Subscribers: newSubscribers(),
@@ -135,7 +129,7 @@ func prepare(h nodehost.Host, cfg Config) (*Node, error) {
 	n.Apps.roster = cfg.Roster
 	n.gate = newAdmissionControl(&cfg, gate, b, n.jobs)
 	n.cfg.Allow = n.gate.allow.allows
-	overlay := new(natOverlay) // The parts do not call it before they start.
+	overlay := &natOverlay{&n.parts} // The parts do not call it before they start.
 	n.traversal = nat.NewTraversal(h, overlay, n.jobs, cfg.NAT)
 	n.mailbox = mailbox.New[task](cfg.Mailbox, n.jobs.Done())
 	n.calls = newCalls(n.mailbox, n.jobs, n.clock, cfg.Timeout)
@@ -157,10 +151,6 @@ func prepare(h nodehost.Host, cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n.assemble()
-	*overlay = natOverlay{
-		cfg: &n.cfg, host: h, book: b, gate: n.gate, conns: n.conns, credentials: n.Credentials,
-		record: n.record, recovery: n.Recovery, mailbox: n.mailbox,
-	}
 	return n, nil
 }
 
@@ -186,10 +176,7 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 		Private: n.gate.isPrivate(), HasSecret: n.gate.Secrets.Required(), Founding: n.cfg.Founding,
 	}
 	surroundings.Restore(&machine)
-	n.sealer, err = records.NewSealer(n.key, n.book)
-	if err != nil {
-		return err
-	}
+	n.sealer = records.NewSealer(n.key, n.book)
 	var anchor, sealKey []byte
 	if !n.sealer.IsOwnKey() {
 		sealKey = n.sealer.Key()
@@ -204,12 +191,11 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 	if n.cfg.Roster != nil {
 		n.cfg.Roster.UseRecords(n.book.Record)
 	}
-	n.Credentials = new(Credentials) // assemble fills it in.
 	n.record = &ownRecord{self: n.selfRecord, saved: n.saved, traversal: n.traversal, mailbox: n.mailbox, jobs: n.jobs}
 	n.Recovery = rejoin.New(rejoin.Config{
 		Machine: machine, Source: n.cfg.Seeds, Host: n.host, Protocol: n.linkProtocol, Hello: helloProtocol(n.cfg.Network),
-		Core:   recoveryCore{mailbox: n.mailbox, calls: n.calls, jobs: n.jobs, record: n.record},
-		Dialer: recoveryDialer{conns: n.conns, mailbox: n.mailbox, credentials: n.Credentials}, Traversal: n.traversal,
+		Core:   recoveryCore{&n.parts},
+		Dialer: recoveryDialer{&n.parts}, Traversal: n.traversal,
 		Book: n.book, IsMember: n.gate.isMember, IsRemoved: n.cfg.Roster.IsShutOut, Saved: n.SavedNeighbors, Surroundings: surroundings,
 		Jobs: n.jobs, Now: n.clock.now, Random: rand.New(randomSource(n.cfg.Seed)),
 	})
@@ -222,11 +208,7 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 func (n *Node) assemble() {
 	n.conflicts = newConflicts(n.cfg.Network, n.counts, n.Recovery)
 	n.faults = &faultReporter{bans: n.senders.bans, banTime: n.cfg.Backoff, counts: n.counts, conflicts: n.conflicts, mailbox: n.mailbox}
-	n.streams = &linkStreams{
-		cfg: &n.cfg, jobs: n.jobs, mailbox: n.mailbox, counts: n.counts, book: n.book, verifier: n.verifier, selfRecord: n.selfRecord,
-		gate: n.gate, conns: n.conns, senders: n.senders, traversal: n.traversal, recovery: n.Recovery,
-		faults: n.faults, conflicts: n.conflicts, warnings: &n.warnings, closedPeers: n.closedPeers,
-	}
+	n.streams = &linkStreams{&n.parts}
 	n.relays = &relayFinder{
 		conns: n.conns, traversal: n.traversal, isMember: n.gate.isMember, do: n.Do,
 		serving: make(chan struct{}, maxReverseDials), causes: lru.MustNew[peer.ID, unreachable](maxUnreachable),
@@ -237,7 +219,7 @@ func (n *Node) assemble() {
 		relay: n.relays.connect, congested: n.conns.dials.congested,
 		serving: make(chan struct{}, maxReverseDials),
 	}
-	*n.Credentials = Credentials{
+	n.Credentials = &Credentials{
 		self: n.host.ID(), selfRecord: n.selfRecord, gate: n.gate.Gate, book: n.book, verifier: n.verifier, present: n.presentCredentials,
 	}
 	n.StreamDialer = &StreamDialer{
