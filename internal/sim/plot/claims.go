@@ -10,7 +10,7 @@ import (
 )
 
 // claimPictures draws the figures by which the papers' claims are judged.
-var claimPictures = map[papers.Plot]func([]*report.Report) ([]byte, error){
+var claimPictures = map[papers.Plot]func([]*report.Report) []byte{
 	papers.PlotHops:          meanHops,
 	papers.PlotJoins:         joining,
 	papers.PlotNodeStretch:   nodeStretch,
@@ -22,14 +22,14 @@ var claimPictures = map[papers.Plot]func([]*report.Report) ([]byte, error){
 	papers.PlotWire:          wire,
 }
 
-func meanHops(runs []*report.Report) ([]byte, error) {
+func meanHops(runs []*report.Report) []byte {
 	return bySize(runs, "hops",
 		series{"mean", func(r *report.Report) float64 { return r.Lookups.HopsMean }},
 		series{"log N, to base 16", papers.Digits})
 }
 
 // nodeStretch is the picture of the README, so its labels avoid the project's terms.
-func nodeStretch(runs []*report.Report) ([]byte, error) {
+func nodeStretch(runs []*report.Report) []byte {
 	p := largeCanvas("direct round trip between two nodes", "")
 	p.Title.Text, p.Title.Padding = "Round trip through the overlay ÷ direct one", 8
 	p.Title.TextStyle.Font.Size, p.Title.TextStyle.Color = 14, ink
@@ -40,7 +40,7 @@ func nodeStretch(runs []*report.Report) ([]byte, error) {
 	return svg(p)
 }
 
-func objectStretch(runs []*report.Report) ([]byte, error) {
+func objectStretch(runs []*report.Report) []byte {
 	p := largeCanvas("RTT to the server", "median stretch")
 	byDistance(p, "at-most-once messages", runs[0].Locates.StretchOnceByDistance, p50, 1)
 	byDistance(p, "raced messages", runs[0].Locates.StretchByDistance, p50, 0)
@@ -49,7 +49,7 @@ func objectStretch(runs []*report.Report) ([]byte, error) {
 	return svg(p)
 }
 
-func pointers(runs []*report.Report) ([]byte, error) {
+func pointers(runs []*report.Report) []byte {
 	p := largeCanvas("RTT to the server", "p90 stretch")
 	byDistance(p, "without additional pointers", runs[1].Locates.StretchOnceByDistance, p90, 1)
 	byDistance(p, "with them", runs[0].Locates.StretchOnceByDistance, p90, 0)
@@ -59,7 +59,7 @@ func pointers(runs []*report.Report) ([]byte, error) {
 }
 
 // wire draws the traffic with QUIC by its cause.
-func wire(runs []*report.Report) ([]byte, error) {
+func wire(runs []*report.Report) []byte {
 	p, w := canvas("", "sent per node and second"), runs[0].Traffic.Wire
 	values := []float64{w.BytesPerNodeS, w.Handshakes, w.Data, w.FailedDials, w.Retransmissions, w.Acks + w.KeepAlives}
 	var xys plotter.XYs

@@ -21,7 +21,7 @@ type picture struct {
 	Caption string
 	SVG     template.HTML
 	// draw returns nil if the runs have no data for this picture.
-	draw func([]*report.Report) ([]byte, error)
+	draw func([]*report.Report) []byte
 }
 
 var pictures = []picture{
@@ -121,7 +121,7 @@ func times(p *plot.Plot, runs []*report.Report) {
 	steps(&p.X, plain)
 }
 
-func success(runs []*report.Report) ([]byte, error) {
+func success(runs []*report.Report) []byte {
 	p := canvas(timeAxis, "success")
 	any := false
 	for i, r := range runs {
@@ -133,7 +133,7 @@ func success(runs []*report.Report) ([]byte, error) {
 		curve(p, named(runs, i, "objects"), locates, objectStroke(runs, i))
 	}
 	if !any {
-		return nil, nil
+		return nil
 	}
 	percents(&p.Y)
 	p.Y.Max = 1.025 // so that a line at 100 % is fully visible
@@ -141,7 +141,7 @@ func success(runs []*report.Report) ([]byte, error) {
 	return svg(p)
 }
 
-func traffic(runs []*report.Report) ([]byte, error) {
+func traffic(runs []*report.Report) []byte {
 	p := canvas(timeAxis, "sent per node and second")
 	top := 0.0
 	for i, r := range runs {
@@ -150,7 +150,7 @@ func traffic(runs []*report.Report) ([]byte, error) {
 		curve(p, named(runs, i, ""), sent, stroke{color: hue(i)})
 	}
 	if top == 0 {
-		return nil, nil
+		return nil
 	}
 	p.Y.Min, p.Y.Max = 0, top*1.08
 	steps(&p.Y, amount)
@@ -173,7 +173,7 @@ func answering(r *report.Report) []plotter.XYs {
 	return overTime(r, func(w report.Window) (float64, bool) { return w.LookupSuccess, w.Lookups > 0 })
 }
 
-func population(runs []*report.Report) ([]byte, error) {
+func population(runs []*report.Report) []byte {
 	p := canvas(timeAxis, "live nodes")
 	low, high := math.MaxInt, 0
 	for i, r := range runs {
@@ -183,7 +183,7 @@ func population(runs []*report.Report) ([]byte, error) {
 		}), stroke{color: hue(i)})
 	}
 	if low >= high { // the population never changed
-		return nil, nil
+		return nil
 	}
 	p.Y.Min, p.Y.Max = 0, float64(high)*1.08
 	steps(&p.Y, plain)
@@ -191,7 +191,7 @@ func population(runs []*report.Report) ([]byte, error) {
 	return svg(p)
 }
 
-func latency(runs []*report.Report) ([]byte, error) {
+func latency(runs []*report.Report) []byte {
 	p := canvas("latency", "completed lookups")
 	p.X.Min, p.X.Max = math.Inf(1), 1
 	for i, r := range runs {
@@ -199,7 +199,7 @@ func latency(runs []*report.Report) ([]byte, error) {
 		distribution(p, named(runs, i, "keys"), r.Lookups.LatencyQuantilesMs, stroke{color: hue(i)})
 	}
 	if math.IsInf(p.X.Min, 1) {
-		return nil, nil
+		return nil
 	}
 	p.X.Max *= 1.05
 	percents(&p.Y)
@@ -234,7 +234,7 @@ func bins(r *report.Report) []report.Bin {
 	return r.Lookups.StretchByDistance
 }
 
-func stretch(runs []*report.Report) ([]byte, error) {
+func stretch(runs []*report.Report) []byte {
 	p := canvas("RTT to the target", "stretch")
 	top, drawn := 1.0, 0
 	for i, r := range runs {
@@ -251,7 +251,7 @@ func stretch(runs []*report.Report) ([]byte, error) {
 		curve(p, named(runs, i, "p50"), pieces(half), stroke{color: hue(i), dots: true})
 	}
 	if drawn == 0 {
-		return nil, nil
+		return nil
 	}
 	longest := 0
 	for i, r := range runs {
@@ -302,7 +302,7 @@ func distances(bins []report.Bin) (ticks plot.ConstantTicks) {
 	return ticks
 }
 
-func hops(runs []*report.Report) ([]byte, error) {
+func hops(runs []*report.Report) []byte {
 	p := canvas("hops", "share of lookups")
 	top, most := 0.0, 0
 	for i, r := range runs {
@@ -327,7 +327,7 @@ func hops(runs []*report.Report) ([]byte, error) {
 		}
 	}
 	if top == 0 {
-		return nil, nil
+		return nil
 	}
 	percents(&p.Y)
 	p.Y.Max = min(1.01, top*1.1)
@@ -341,7 +341,7 @@ func hops(runs []*report.Report) ([]byte, error) {
 }
 
 // joining draws the cost of a join by the size of the overlay.
-func joining(runs []*report.Report) ([]byte, error) {
+func joining(runs []*report.Report) []byte {
 	runs = slices.DeleteFunc(slices.Clone(runs), func(r *report.Report) bool { return r.Joins.Total == 0 || r.Nodes == 0 })
 	frames := series{"frames", func(r *report.Report) float64 { return r.Joins.BytesMean / 1e3 }}
 	total := series{"with QUIC handshakes", func(r *report.Report) float64 { return (r.Joins.BytesMean + r.Joins.HandshakeBytesMean) / 1e3 }}
@@ -358,10 +358,10 @@ type series struct {
 }
 
 // bySize draws figures by the size of the overlay.
-func bySize(runs []*report.Report, y string, all ...series) ([]byte, error) {
+func bySize(runs []*report.Report, y string, all ...series) []byte {
 	runs = slices.SortedStableFunc(slices.Values(runs), func(a, b *report.Report) int { return cmp.Compare(a.Nodes, b.Nodes) })
 	if len(runs) == 0 || runs[0].Nodes == runs[len(runs)-1].Nodes { // a line needs at least two sizes
-		return nil, nil
+		return nil
 	}
 	p := canvas("nodes", y)
 	for i, s := range all {

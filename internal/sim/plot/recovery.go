@@ -8,7 +8,7 @@ import (
 
 // recovery compares runs with different table repair modes. It plots lookup success above traffic,
 // on the same time axis.
-func recovery(runs []*report.Report) ([]byte, error) {
+func recovery(runs []*report.Report) []byte {
 	var repaired []*report.Report
 	differ := false
 	for _, r := range runs {
@@ -18,7 +18,7 @@ func recovery(runs []*report.Report) ([]byte, error) {
 		}
 	}
 	if !differ {
-		return nil, nil
+		return nil
 	}
 	above, below := canvas("", "correct lookups"), canvas(timeAxis, "frames per node and second")
 	top := 0.0

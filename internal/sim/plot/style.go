@@ -123,7 +123,7 @@ func curve(p *plot.Plot, name string, pieces []plotter.XYs, s stroke) {
 
 // svg renders plots in a vertical stack with aligned axes. The legend of the first plot is
 // drawn below them.
-func svg(plots ...*plot.Plot) ([]byte, error) {
+func svg(plots ...*plot.Plot) []byte {
 	legend := plots[0].Legend
 	plots[0].Legend = plot.NewLegend()
 	legend.Left = true
@@ -147,13 +147,11 @@ func svg(plots ...*plot.Plot) ([]byte, error) {
 
 // encodeSVG returns the SVG text of a canvas, with fallback fonts added for viewers that lack
 // Liberation Sans.
-func encodeSVG(c *vgsvg.Canvas) ([]byte, error) {
+func encodeSVG(c *vgsvg.Canvas) []byte {
 	var b bytes.Buffer
-	if _, err := c.WriteTo(&b); err != nil {
-		return nil, err
-	}
+	_, _ = c.WriteTo(&b) // A bytes.Buffer accepts every write.
 	return bytes.ReplaceAll(b.Bytes(), []byte("font-family:Liberation Sans"),
-		[]byte("font-family:Liberation Sans,Arial,Helvetica,sans-serif")), nil
+		[]byte("font-family:Liberation Sans,Arial,Helvetica,sans-serif"))
 }
 
 // inline removes everything before the svg element, so that the picture can be part of a page.

@@ -35,10 +35,7 @@ func WriteVerdicts(dir string, experiments []papers.Experiment) error {
 			for k := range c.Reports {
 				runs = append(runs, &c.Reports[k])
 			}
-			svg, err := claimPictures[c.Plot](runs)
-			if err != nil {
-				return fmt.Errorf("%s: %w", name, err)
-			}
+			svg := claimPictures[c.Plot](runs)
 			v := verdict{Claim: c, Experiment: e.Name}
 			if svg != nil {
 				files[name], v.SVG = svg, inline(svg)

@@ -30,10 +30,7 @@ func Write(dir string, runs ...*report.Report) error {
 	files := map[string][]byte{"report.json": append(text, '\n')}
 	var drawn []picture
 	for _, p := range pictures {
-		svg, err := p.draw(runs)
-		if err != nil {
-			return fmt.Errorf("%s: %w", p.Name, err)
-		}
+		svg := p.draw(runs)
 		if svg == nil {
 			continue
 		}
