@@ -2,6 +2,7 @@ package model
 
 import (
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
@@ -137,6 +138,11 @@ type Settled struct {
 	Node  func(Addr) Node
 	World func(Addr) World
 	RTT   func(a, b Addr) time.Duration // round trip between two nodes
+}
+
+// ByID returns the Peers, sorted by their identifiers.
+func (s Settled) ByID() []Peer {
+	return slices.SortedFunc(slices.Values(s.Peers), func(a, b Peer) int { return idspace.Compare(a.ID, b.ID) })
 }
 
 // Jitter draws a duration from 0.5 to 1.5 times mean.

@@ -36,12 +36,12 @@ func (s *Shelf) Put(key idspace.ID, e Entry) {
 
 // Remove removes the entry of server for key.
 func (s *Shelf) Remove(key idspace.ID, server Addr) {
-	s.keep(key, func(e Entry) bool { return e.Server != server })
+	s.deleteFunc(key, func(e Entry) bool { return e.Server == server })
 }
 
-// keep removes the entries of key for which stays returns false.
-func (s *Shelf) keep(key idspace.ID, stays func(Entry) bool) {
-	left := slices.DeleteFunc(s.held[key], func(e Entry) bool { return !stays(e) })
+// deleteFunc removes the entries of key for which del returns true.
+func (s *Shelf) deleteFunc(key idspace.ID, del func(Entry) bool) {
+	left := slices.DeleteFunc(s.held[key], del)
 	if len(left) > 0 {
 		s.held[key] = left
 	} else {
@@ -75,7 +75,7 @@ func (s *Shelf) Keys() []idspace.ID { return slices.SortedFunc(maps.Keys(s.held)
 // Sweep removes expired entries.
 func (s *Shelf) Sweep(now mono.Time) {
 	for _, key := range s.Keys() {
-		s.keep(key, func(e Entry) bool { return now.Before(e.Until) })
+		s.deleteFunc(key, func(e Entry) bool { return e.Until <= now })
 	}
 }
 

@@ -8,6 +8,7 @@
 package central
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -96,14 +97,8 @@ func (n *Node) Links() []model.Addr {
 	if n.self.At != index {
 		return []model.Addr{index}
 	}
-	var all []model.Addr
-	for member := range n.seen { // sorted below
-		if member != index {
-			all = append(all, member)
-		}
-	}
-	slices.Sort(all)
-	return all
+	all := slices.Sorted(maps.Keys(n.seen))
+	return slices.DeleteFunc(all, func(member model.Addr) bool { return member == index })
 }
 
 // Linked reports whether a node is one of the Links.

@@ -49,12 +49,6 @@ func Root(live []model.Peer, key idspace.ID) model.Addr {
 // ring is all nodes in their order on the ring.
 type ring []model.Peer
 
-func newRing(peers []model.Peer) ring {
-	r := slices.Clone(peers)
-	slices.SortFunc(r, func(a, b model.Peer) int { return idspace.Compare(a.ID, b.ID) })
-	return r
-}
-
 // at returns node i, counted around the ring.
 func (r ring) at(i int) model.Peer { return r[(i%len(r)+len(r))%len(r)] }
 

@@ -248,7 +248,7 @@ func (n *Node) measured(w model.World, a asked) {
 
 // settle gives every node the tables that stabilization would lead to.
 func settle(s model.Settled) {
-	r := newRing(s.Peers)
+	r := ring(s.ByID())
 	for i, p := range r {
 		n, w := s.Node(p.At).(*Node), s.World(p.At)
 		n.member, n.pass, n.seeds = true, 1, s.Peers[:min(3, len(s.Peers))]

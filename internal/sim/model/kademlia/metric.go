@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math/bits"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
@@ -49,11 +50,5 @@ func inBucket(rng *rand.Rand, self idspace.ID, prefix int) (id idspace.ID) {
 
 // Root returns the node nearest to key.
 func Root(live []model.Peer, key idspace.ID) model.Addr {
-	best := live[0]
-	for _, p := range live[1:] {
-		if nearer(key, p.ID, best.ID) < 0 {
-			best = p
-		}
-	}
-	return best.At
+	return slices.MinFunc(live, func(a, b model.Peer) int { return nearer(key, a.ID, b.ID) }).At
 }

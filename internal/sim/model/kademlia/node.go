@@ -55,7 +55,7 @@ type Node struct {
 	last    uint64 // last number given to a query or RPC
 	shelf   model.Shelf
 	courier model.Courier
-	stale   []int // buckets that still have to be refreshed
+	stale   int // the next bucket to refresh
 }
 
 type rpc struct {
@@ -76,7 +76,7 @@ func Protocol(cfg Config) model.Protocol {
 // New returns a node.
 func New(self model.Peer, cfg Config) *Node {
 	n := &Node{cfg: cfg.withDefaults(), self: self}
-	n.table = table{self: self.ID, k: bucketSize}
+	n.table = table{self: self.ID}
 	n.conns, n.queries, n.rpcs = map[model.Addr]mono.Time{}, map[uint64]*query{}, map[uint64]rpc{}
 	n.courier = model.Courier{Self: self.At, Timeout: dialTimeout, What: payloadTimer}
 	return n

@@ -12,7 +12,6 @@ import (
 // self. A full bucket keeps its existing peers [10, section 2.2].
 type table struct {
 	self    idspace.ID
-	k       int
 	buckets [][]entry
 }
 
@@ -36,7 +35,7 @@ func (t *table) add(p model.Peer, now mono.Time) {
 			return
 		}
 	}
-	if len(t.buckets[i]) < t.k {
+	if len(t.buckets[i]) < bucketSize {
 		t.buckets[i] = append(t.buckets[i], entry{p, now})
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/sim/model"
-	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
 )
 
@@ -81,19 +80,16 @@ func (n *Node) onRefreshTimer(w model.World) {
 // refresh starts a table refresh with a self-lookup. refreshNext then refreshes each bucket in
 // turn.
 func (n *Node) refresh(w model.World) {
-	n.stale = n.stale[:0]
-	for i := range deepest + 1 {
-		n.stale = append(n.stale, i)
-	}
+	n.stale = 0
 	n.start(w, &query{target: n.self.ID})
 }
 
 func (n *Node) refreshNext(w model.World) {
-	if len(n.stale) == 0 || n.stale[0] >= n.table.depth() {
+	bucket := n.stale
+	if bucket > deepest || bucket >= n.table.depth() {
 		return
 	}
-	bucket := n.stale[0]
-	n.stale = n.stale[1:]
+	n.stale++
 	n.start(w, &query{target: inBucket(w.Rand(), n.self.ID, bucket)})
 }
 
@@ -106,7 +102,7 @@ func (n *Node) keepProviding(w model.World) {
 // onReprovideTimer publishes all objects again.
 func (n *Node) onReprovideTimer(w model.World) {
 	for _, key := range slices.Clone(n.courier.Served) {
-		n.start(w, &query{request: model.Request{Op: model.Publish}, target: key, reprovide: true})
+		n.start(w, &query{target: key, reprovide: true})
 	}
 	if len(n.courier.Served) > 0 {
 		w.SetTimer(model.Timer{What: reprovideTimer}, n.cfg.Reprovide)
@@ -153,8 +149,7 @@ func (n *Node) trim() []model.Addr {
 // settle fills every table from global knowledge. Each bucket gets k random nodes from its ID
 // range, which is contiguous in the sorted list of nodes.
 func settle(s model.Settled) {
-	order := slices.Clone(s.Peers)
-	slices.SortFunc(order, func(a, b model.Peer) int { return idspace.Compare(a.ID, b.ID) })
+	order := s.ByID()
 	for _, p := range s.Peers {
 		s.Node(p.At).(*Node).fill(s, order)
 	}
