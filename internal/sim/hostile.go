@@ -63,7 +63,7 @@ func swallowed(r *wire.Routed, by idspace.ID) *wire.Routed {
 
 // denial turns a reply into that of a root without pointers.
 func denial(r *wire.Routed) *wire.Routed {
-	d := proto.Clone(r).(*wire.Routed)
+	d := proto.CloneOf(r)
 	d.Refusal, d.Body = wire.Refusal_REFUSAL_NONE, wire.Pack(new(wire.LocateReply))
 	return d
 }

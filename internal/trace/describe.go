@@ -83,8 +83,7 @@ func format(v reflect.Value) string {
 		}
 		return "[" + strings.Join(parts, " ") + "]"
 	case reflect.Struct:
-		for i := range v.NumField() {
-			f, value := v.Type().Field(i), v.Field(i)
+		for f, value := range v.Fields() {
 			isEmpty := value.IsZero() || (value.Kind() == reflect.Slice && value.Len() == 0)
 			if f.IsExported() && !isEmpty && !strings.HasPrefix(f.Name, "Coord") {
 				parts = append(parts, f.Name+"="+format(value))

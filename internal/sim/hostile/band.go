@@ -53,14 +53,17 @@ func (b *Band) Has(id idspace.ID) bool {
 	return has
 }
 
+// isOutsider reports whether r is not the record of a malicious node.
+func (b *Band) isOutsider(r *wire.SignedRecord) bool {
+	node, err := r.Node()
+	return err != nil || !b.Has(node.ID())
+}
+
 // around returns up to n nodes of the sorted ring that are adjacent to id, half on each side,
 // excluding id itself.
 func around(ring []idspace.ID, id idspace.ID, n int) (near []idspace.ID) {
 	at, _ := slices.BinarySearchFunc(ring, id, idspace.Compare)
-	for step := -n / 2; step <= n/2; step++ {
-		if len(ring) == 0 {
-			break
-		}
+	for step := -n / 2; step <= n/2 && len(ring) > 0; step++ {
 		next := ring[((at+step)%len(ring)+len(ring))%len(ring)]
 		if next != id && len(near) < n && !slices.Contains(near, next) {
 			near = append(near, next)

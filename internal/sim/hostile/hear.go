@@ -1,6 +1,8 @@
 package hostile
 
 import (
+	"slices"
+
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
@@ -158,7 +160,7 @@ func (b *Band) insert(self idspace.ID, m *wire.Routed) []wire.Message {
 // back addresses reply so that it returns along the path of the request m.
 func (b *Band) back(self idspace.ID, m, reply *wire.Routed) wire.Message {
 	reply.Call, reply.Reply, reply.HopsLeft, reply.DeadlineMs = m.Call, true, wire.MaxHops, m.DeadlineMs
-	reply.Trail = append(append([]byte(nil), m.Path...), self[:]...)
+	reply.Trail = slices.Concat(m.Path, self[:])
 	reply.Key = m.Path[:idspace.Size]
 	reply.Path = m.Path[:len(m.Path)-idspace.Size]
 	return reply

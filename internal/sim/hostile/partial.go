@@ -14,10 +14,7 @@ func (b *Band) omitHonestServers(m *wire.Routed) *wire.Routed {
 	if err != nil {
 		return m
 	}
-	reply.Replicas = slices.DeleteFunc(reply.Replicas, func(f *wire.FoundReplica) bool {
-		node, err := f.Server.Node()
-		return err != nil || !b.Has(node.ID())
-	})
+	reply.Replicas = slices.DeleteFunc(reply.Replicas, func(f *wire.FoundReplica) bool { return b.isOutsider(f.Server) })
 	m = proto.CloneOf(m)
 	m.Body = wire.Pack(reply.Brief())
 	return m

@@ -81,7 +81,7 @@ func (b *Band) tamper(t tactic, m wire.Message) wire.Message {
 }
 
 func (b *Band) forgeOffer(t tactic, m *wire.Offer) *wire.Offer {
-	m = proto.Clone(m).(*wire.Offer)
+	m = proto.CloneOf(m)
 	for _, r := range m.Ranges {
 		switch keys := keyrange.Range(r.Keys); {
 		case keys == keyrange.None:

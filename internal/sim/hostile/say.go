@@ -23,7 +23,7 @@ func (b *Band) Say(self, to idspace.ID, m wire.Message) wire.Message {
 	switch m := m.(type) {
 	case *wire.Beacon:
 		if own := b.coords[to]; own != nil && b.Kinds.Has(Near) {
-			m = proto.Clone(m).(*wire.Beacon)
+			m = proto.CloneOf(m)
 			m.Coord = own
 			return m
 		}
@@ -52,15 +52,12 @@ func (b *Band) Say(self, to idspace.ID, m wire.Message) wire.Message {
 		}
 	case *wire.Records:
 		if b.Kinds.Has(Names) {
-			friends := slices.DeleteFunc(slices.Clone(m.Records), func(r *wire.SignedRecord) bool {
-				node, err := r.Node()
-				return err != nil || !b.Has(node.ID())
-			})
+			friends := slices.DeleteFunc(slices.Clone(m.Records), b.isOutsider)
 			return &wire.Records{Records: friends}
 		}
 	case *wire.Refresh:
 		if b.Kinds.Has(Dead) && len(m.Dead) == 0 {
-			m = proto.Clone(m).(*wire.Refresh)
+			m = proto.CloneOf(m)
 			for _, id := range around(b.victims, to, wire.MaxDead) {
 				m.Dead = append(m.Dead, id[:8]...)
 			}
@@ -73,7 +70,7 @@ func (b *Band) Say(self, to idspace.ID, m wire.Message) wire.Message {
 // acknowledge forges a beacon acknowledgement. The link is never refused and, depending on the
 // attacks, the sender appears adjacent and reports honest nodes as dead.
 func (b *Band) acknowledge(to idspace.ID, m *wire.BeaconAck) wire.Message {
-	m = proto.Clone(m).(*wire.BeaconAck)
+	m = proto.CloneOf(m)
 	m.Refused, m.DeadRefs = false, b.dead(to, m.DeadRefs)
 	if own := b.coords[to]; own != nil && b.Kinds.Has(Near) {
 		m.Coord = own

@@ -210,7 +210,7 @@ func (b *builder) seat(i int, h *Host) {
 		peer := b.ring[at]
 		b.world.Link(h, peer)
 		h.node.Step(h, peer.id, &wire.Hello{Version: 1, Network: b.world.cfg.Network, Record: peer.record})
-		rtt := b.world.oneWay(h, peer) + b.world.oneWay(peer, h)
+		rtt := b.world.rtt(h, peer)
 		seats = append(seats, node.InitialNeighbor{Peer: peer.id, RTT: max(rtt, time.Microsecond)})
 	}
 	h.node.Warm(h, seats)
