@@ -209,7 +209,7 @@ func (s *script) changeMembership(what string, m *member) {
 		s.crash(m)
 	case "leave":
 		s.people.depart(m)
-		s.ask(m, &leaveOp{s.run, m}, func(call env.Call) env.Local { return &env.LeaveRequest{Call: call} })
+		s.requestLeave(m)
 	case "restart":
 		s.people.take(m.host.Place())
 		s.enter(world.Birth{Again: m.host})

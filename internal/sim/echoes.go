@@ -23,7 +23,7 @@ func (r *run) startEchoes(m *member) {
 	r.world.After(0, func() {
 		for range r.cfg.Echoes.Objects {
 			o := &object{guid: r.guid()}
-			r.publish(o, m, func(_ *publishing, out *env.Outcome) {
+			r.publish(o, m, func(out *env.Outcome) {
 				if out.Status == env.OK {
 					m.served = append(m.served, o)
 				}
@@ -45,24 +45,15 @@ func (r *run) echoes(m *member) {
 		return
 	}
 	o := server.served[random.IntN(len(server.served))]
-	r.ask(m, &echo{r, m, server}, func(call env.Call) env.Local {
+	echo := func(out *env.Outcome) {
+		if out.Status == env.OK {
+			r.world.ChargeEcho(m.host, server.host)
+		}
+	}
+	r.ask(m, &callback{echo}, func(call env.Call) env.Local {
 		return &env.LocateRequest{ // as in Routing.FindProvidersAsync
 			Call: call, GUID: o.guid, App: app, Limit: wire.MaxFound, Goal: env.GoalEvery, Early: true,
 			Deadline: r.world.Now().Add(deadline),
 		}
 	})
-}
-
-// echo is the pending lookup of a call.
-type echo struct {
-	run            *run
-	caller, server *member
-}
-
-func (*echo) arrived(*member) {}
-
-func (e *echo) ended(o *env.Outcome) {
-	if o.Status == env.OK {
-		e.run.world.ChargeEcho(e.caller.host, e.server.host)
-	}
 }

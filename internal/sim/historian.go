@@ -199,17 +199,13 @@ func (a *asking) reached(server idspace.ID) bool {
 	return h.strict || h.run.people.steady(of(host))
 }
 
-// uncountedSearch is a lookup that is recorded in the history but not in the statistics.
-type uncountedSearch struct{ *asking }
-
-func (uncountedSearch) arrived(*member)        {}
-func (g uncountedSearch) ended(o *env.Outcome) { g.answered(o) }
+// searchUncounted makes a lookup that is recorded in the history but not in the statistics.
 func (r *run) searchUncounted(o *object, from *member) {
 	if r.history == nil {
 		return
 	}
-	g := uncountedSearch{r.history.asks(o, from)}
-	r.ask(from, g, func(call env.Call) env.Local {
+	a := r.history.asks(o, from)
+	r.ask(from, &callback{a.answered}, func(call env.Call) env.Local {
 		return &env.LocateRequest{Call: call, GUID: o.guid, App: app, Limit: 4, Goal: locateMode(r.searched % 2).goal(), Deadline: r.world.Now().Add(deadline)}
 	})
 }

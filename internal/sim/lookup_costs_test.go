@@ -33,7 +33,7 @@ func quietOverlay(t *testing.T, c Config, objects int) *run {
 // complete makes a request, and runs the network until it has ended.
 func (r *run) complete(from *member, request func(env.Call) env.Local) (out *env.Outcome, took time.Duration) {
 	began := r.world.Now()
-	r.ask(from, &publishing{done: func(o *env.Outcome) { out, took = o, r.world.Now().Sub(began) }}, request)
+	r.ask(from, &callback{done: func(o *env.Outcome) { out, took = o, r.world.Now().Sub(began) }}, request)
 	for out == nil {
 		r.world.Run(time.Millisecond)
 	}
@@ -78,7 +78,7 @@ func (r *run) costOf(request env.LocateRequest, objects []*object, count int) (c
 	dials := r.world.Totals().Dials
 	for i := range count {
 		from, o, began := r.anybody(), objects[i%len(objects)], r.world.Now()
-		r.ask(from, &publishing{done: func(out *env.Outcome) {
+		r.ask(from, &callback{done: func(out *env.Outcome) {
 			times = append(times, r.world.Now().Sub(began))
 			if out.Status == env.Absent {
 				c.absent += share

@@ -312,7 +312,7 @@ func TestLastSurvivorKeepsServing(t *testing.T) {
 		h.until("alone", func() bool { return members[0].host.Node().Tables().Leaves.Len() == 0 })
 		o := &object{guid: h.guid()}
 		s := &status{is: env.Busy}
-		h.run.publish(o, members[0], func(_ *publishing, out *env.Outcome) { s.is = out.Status })
+		h.run.publish(o, members[0], func(out *env.Outcome) { s.is = out.Status })
 		h.world.Run(time.Second)
 		if s.is != env.OK {
 			t.Errorf("of %d: publishing ends with %v", n, s.is)

@@ -87,7 +87,7 @@ func (r *run) cellOf(t *testing.T, kind operationKind) string {
 		for _, s := range o.servers {
 			pairs[[2]idspace.ID{from.host.ID(), s.member.host.ID()}] = true
 		}
-		r.ask(from, &publishing{done: func(out *env.Outcome) {
+		r.ask(from, &callback{done: func(out *env.Outcome) {
 			firstResult(out.Call)
 			if out.Status != kind.want {
 				failed++

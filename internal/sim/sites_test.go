@@ -81,7 +81,7 @@ func (r *run) firstServer(from *member, g idspace.ID, request func(env.Call, ids
 		}
 	}
 	r.world.Hooks.Found = func(_ *world.Host, f *env.Found) { note(f.Replicas) }
-	op := &publishing{done: func(o *env.Outcome) { note(append(o.Replicas, o.Replica)) }}
+	op := &callback{done: func(o *env.Outcome) { note(append(o.Replicas, o.Replica)) }}
 	r.ask(from, op, func(c env.Call) env.Local { return request(c, g) })
 	for !done {
 		r.world.Run(localRTT)

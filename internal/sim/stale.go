@@ -148,10 +148,11 @@ func (r *run) publishPath(w pathKey) map[idspace.ID]bool {
 }
 
 // ends notes that a withdrawal was acknowledged.
-func (r *run) ends(o *object, by *member, at mono.Time) {
-	r.ended[[2]idspace.ID{o.guid, by.host.ID()}] = at
+func (r *run) ends(o *object, by *member) {
+	pair := [2]idspace.ID{o.guid, by.host.ID()}
+	r.ended[pair] = r.world.Now()
 	if o.inRun {
-		r.removed = append(r.removed, [2]idspace.ID{o.guid, by.host.ID()})
+		r.removed = append(r.removed, pair)
 	}
 }
 

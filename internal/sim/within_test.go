@@ -147,7 +147,7 @@ func (g *region) call(tally *regionTally, kind int, from, server *member, guid i
 	if server != nil {
 		tally.copies++
 	}
-	g.ask(from, &publishing{done: done}, func(c env.Call) env.Local {
+	g.ask(from, &callback{done: done}, func(c env.Call) env.Local {
 		if kind == 0 {
 			return &env.SendRequest{Call: c, Key: guid, Object: true, App: app, Within: g.within}
 		}
