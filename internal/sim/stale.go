@@ -163,7 +163,7 @@ func (s *search) useful(o *env.Outcome) {
 		return
 	}
 	st, w := s.stats, s.window
-	st.asks++
+	st.Asks++
 	if s.mode == measured {
 		st.asksMeasured++
 	}
@@ -173,7 +173,7 @@ func (s *search) useful(o *env.Outcome) {
 		return !over
 	}
 	if slices.ContainsFunc(o.Replicas, lives) {
-		st.living++
+		st.Living++
 		w.Living++
 		if s.mode == measured {
 			st.livingMeasured++
