@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"math"
+
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
 	"github.com/tapestry-dolr/tapestry/internal/sim/world"
 	"github.com/tapestry-dolr/tapestry/protocol/batch"
@@ -12,11 +14,10 @@ import (
 // moves counts the pointers transferred by deposits. The bytes of a deposit are divided equally
 // among its pointers.
 type moves struct {
-	world *world.World
-	sent  count
-	again count // duplicates: pointers already on the branch, or in flight to it
-	first map[branchKey]transfer
-	order []branchKey // the keys of first, in insertion order
+	world  *world.World
+	counts report.Reconciliation // the deposits and the duplicates so far
+	first  map[branchKey]transfer
+	order  []branchKey // the keys of first, in insertion order
 }
 
 // branchKey identifies a pointer on the branch from one node to another.
@@ -44,8 +45,8 @@ func (m *moves) add(from, to *world.Host, d *wire.Deposit, size int) {
 	if withdrawn {
 		return
 	}
-	m.sent.messages++
-	m.sent.bytes += uint64(size)
+	m.counts.Deposits++
+	m.counts.DepositBytes += float64(size)
 	share := float64(size) / float64(max(len(ways), 1))
 	for _, w := range ways {
 		m.record(branchKey{w, from.ID(), to.ID(), d.Copy}, transfer{bytes: share, fresh: w.at(to) == nil})
@@ -54,8 +55,8 @@ func (m *moves) add(from, to *world.Host, d *wire.Deposit, size int) {
 
 func (m *moves) record(b branchKey, c transfer) {
 	if _, known := m.first[b]; known || m.stored(b) {
-		m.again.messages++
-		m.again.bytes += uint64(c.bytes)
+		m.counts.Again++
+		m.counts.AgainBytes += math.Trunc(c.bytes)
 		return
 	}
 	m.first[b] = c
@@ -117,9 +118,7 @@ func contents(d *wire.Deposit) (ways []pathKey, withdrawn bool) {
 
 // report classifies the transferred pointers by whether they are still stored.
 func (m *moves) report() *report.Reconciliation {
-	out := &report.Reconciliation{
-		Deposits: int(m.sent.messages), DepositBytes: float64(m.sent.bytes), Again: int(m.again.messages), AgainBytes: float64(m.again.bytes),
-	}
+	out := new(m.counts)
 	for _, b := range m.order {
 		c := m.first[b]
 		if !m.stored(b) {

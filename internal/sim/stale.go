@@ -13,36 +13,28 @@ import (
 	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
 
-// staleStats measures how long lookups keep returning stale servers, which have crashed or
-// withdrawn the object.
-type staleStats struct {
-	answers      int           // results that included a stale server
-	late         int           // results led by a server that had been stale for more than staleLimit
-	first, named time.Duration // maximum staleness of the first server, and of any listed server
-}
-
 // staleLimit is how long after its crash a server may still be listed first.
 const staleLimit = 15 * time.Second
 
-// note records the stale servers in one lookup result.
-func (g *staleStats) note(r *run, o *object, replicas []env.Replica) {
-	over := false
+// noteStale records the servers in the result of s that have crashed or withdrawn the object.
+func (s *search) noteStale(replicas []env.Replica) {
+	g, over := &s.stats.leftover, false
 	for i, x := range replicas {
-		since, ended := r.goneFor(o.guid, x.Server)
+		since, ended := s.run.goneFor(s.object.guid, x.Server)
 		if !ended {
 			continue
 		}
 		over = true
-		g.named = max(g.named, since)
+		g.NamedMaxS = max(g.NamedMaxS, since.Seconds())
 		if i == 0 {
-			g.first = max(g.first, since)
+			g.FirstMaxS = max(g.FirstMaxS, since.Seconds())
 			if since > staleLimit {
-				g.late++
+				g.FirstLate++
 			}
 		}
 	}
 	if over {
-		g.answers++
+		g.Answers++
 	}
 }
 
@@ -56,10 +48,6 @@ func (r *run) goneFor(guid, server idspace.ID) (time.Duration, bool) {
 		return r.world.Now().Sub(h.Died()), true
 	}
 	return 0, false
-}
-
-func (g *staleStats) report() report.Gone {
-	return report.Gone{Answers: g.answers, FirstLate: g.late, FirstMaxS: g.first.Seconds(), NamedMaxS: g.named.Seconds()}
 }
 
 // pointerCensus counts the pointers at live nodes. It is updated periodically, to measure how long

@@ -36,13 +36,13 @@ func TestCrashedServerLeavesResults(t *testing.T) {
 		r.warmUp()
 		r.measure()
 		s, g := r.stats, r.stats.leftover
-		t.Logf("named first for up to %v, %d times after more than %v, at all for up to %v; in %d of %d answers, of which %d name one that lives, %d before all others; of %d messages %d came through",
-			g.first, g.late, staleLimit, g.named, g.answers, s.Asks, s.Living, s.livingFirst, s.Searched-s.Asks, s.Found-s.Asks)
-		if g.answers == 0 || g.first > maxStaleTime || g.named > maxStaleTime {
+		t.Logf("named first for up to %.1f s, %d times after more than %v, at all for up to %.1f s; in %d of %d answers, of which %d name one that lives, %d before all others; of %d messages %d came through",
+			g.FirstMaxS, g.FirstLate, staleLimit, g.NamedMaxS, g.Answers, s.Asks, s.Living, s.livingFirst, s.Searched-s.Asks, s.Found-s.Asks)
+		if g.Answers == 0 || g.FirstMaxS > maxStaleTime.Seconds() || g.NamedMaxS > maxStaleTime.Seconds() {
 			t.Errorf("%+v", g)
 		}
-		if stat.Ratio(g.late, s.Asks) > maxLateRatio {
-			t.Errorf("%d of %d answers list a server first that has been dead for more than %v", g.late, s.Asks, staleLimit)
+		if stat.Ratio(g.FirstLate, s.Asks) > maxLateRatio {
+			t.Errorf("%d of %d answers list a server first that has been dead for more than %v", g.FirstLate, s.Asks, staleLimit)
 		}
 		if stat.Ratio(s.Living, s.Asks) < minLiveRatio || s.Asks < int(c.Duration/c.LocateEvery)/2 {
 			t.Errorf("%d of %d answers name a server that lives", s.Living, s.Asks)

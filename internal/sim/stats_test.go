@@ -16,7 +16,8 @@ func TestDetectorStatsExcludeTheStart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.stats.detectorStats = detectorStats{1, 1, 1, 1, 1, 1, stat.Samples{1}}
+	counts := report.Detector{Deaths: 1, FalseDeaths: 1, WellDeaths: 1, FalseSuspicions: 1, Flaps: 1, Relapses: 1}
+	r.stats.detectorStats = detectorStats{counts, stat.Samples{1}}
 	out, err := r.play()
 	if err != nil || out.Detector != (report.Detector{}) {
 		t.Errorf("detector %+v, error %v", out.Detector, err)
