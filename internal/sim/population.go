@@ -1,7 +1,7 @@
 package sim
 
 import (
-	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sort"
 
@@ -36,7 +36,7 @@ type population struct {
 	ring      []idspace.ID
 	departing int
 	live      int // hosts that are up, whether members or not
-	free      []int
+	free      FreePlaces
 	// gathering is set during a bulk activation, while ring is temporarily unsorted.
 	gathering bool
 	// changed is the time of the latest join, leave, crash or connectivity change. upset is the time
@@ -60,17 +60,20 @@ func (p *population) birth(b world.Birth) (*member, error) {
 	return m, nil
 }
 
-// place removes a random place from the free list and returns it.
-func (p *population) place() (int, error) {
-	if len(p.free) == 0 {
-		return 0, fmt.Errorf("no place left for another node: %d are up", p.live)
+// FreePlaces lists the places that have no live node.
+type FreePlaces []int
+
+// Draw removes a random place and returns it, or false if there is none.
+func (f *FreePlaces) Draw(rng *rand.Rand) (int, bool) {
+	free, last := *f, len(*f)-1
+	if last < 0 {
+		return 0, false
 	}
-	i := p.world.Rand().IntN(len(p.free))
-	place := p.free[i]
-	last := len(p.free) - 1
-	p.free[i] = p.free[last]
-	p.free = p.free[:last]
-	return place, nil
+	i := rng.IntN(len(free))
+	place := free[i]
+	free[i] = free[last]
+	*f = free[:last]
+	return place, true
 }
 
 // take removes the given place from the free list.
