@@ -177,33 +177,33 @@ func (c *Config) Validate() error {
 // validateMoments rejects events that would start after the end of the run. An event may end after
 // it.
 func (c *Config) validateMoments() error {
-	late := func(flag string, what fmt.Stringer, at time.Duration) error {
-		if at < c.Duration {
-			return nil
-		}
-		return fmt.Errorf("--%s %v: the run is over by then; want a moment before its end, or a longer --duration than %v", flag, what, c.Duration)
-	}
-	var errs []error
-	for _, f := range []struct {
-		flag string
-		all  Moments
-	}{{"kill", c.Kill}, {"leave", c.Leave}, {"join", c.Join}} {
-		for _, m := range f.all {
-			errs = append(errs, late(f.flag, &Moments{m}, m.At))
+	return errors.Join(
+		c.checkStarts("kill", c.Kill), c.checkStarts("leave", c.Leave), c.checkStarts("join", c.Join),
+		c.checkStarts("partition", c.Partition), c.checkStarts("one-way", c.OneWay), c.checkStarts("surge", c.Surge),
+	)
+}
+
+func (c *Config) checkStarts[E flagEvent](flag string, events []E) (err error) {
+	for _, e := range events {
+		if e.start() >= c.Duration {
+			err = errors.Join(err, fmt.Errorf("--%s %s: the run is over by then; want a moment before its end, or a longer --duration than %v", flag, e.text(), c.Duration))
 		}
 	}
-	for _, f := range []struct {
-		flag string
-		all  Spans
-	}{{"partition", c.Partition}, {"one-way", c.OneWay}} {
-		for _, s := range f.all {
-			errs = append(errs, late(f.flag, &Spans{s}, s.From))
-		}
+	return err
+}
+
+// flagEvent is one value of a flag that schedules events.
+type flagEvent interface {
+	start() time.Duration
+	text() string // as on the command line
+}
+
+func joinEvents[E flagEvent](events []E) string {
+	var all []string
+	for _, e := range events {
+		all = append(all, e.text())
 	}
-	for _, s := range c.Surge {
-		errs = append(errs, late("surge", &Surges{s}, s.From))
-	}
-	return errors.Join(errs...)
+	return strings.Join(all, ",")
 }
 
 // maxPublished limits the total number of initial replicas. Each one takes a few kB for its
@@ -267,6 +267,9 @@ type Moment struct {
 	At    time.Duration
 }
 
+func (m Moment) start() time.Duration { return m.At }
+func (m Moment) text() string         { return fmt.Sprintf("%v@%v", m.Share, m.At) }
+
 // Moments is a flag that can be given several times.
 type Moments []Moment
 
@@ -283,13 +286,7 @@ func (m *Moments) Set(text string) error {
 }
 
 // String returns the text that Set reads.
-func (m *Moments) String() string {
-	var all []string
-	for _, x := range *m {
-		all = append(all, fmt.Sprintf("%v@%v", x.Share, x.At))
-	}
-	return strings.Join(all, ",")
-}
+func (m *Moments) String() string { return joinEvents(*m) }
 
 // Type names the flag's argument.
 func (*Moments) Type() string { return "FRACTION@T" }
@@ -299,6 +296,9 @@ type Span struct {
 	Share    float64
 	From, To time.Duration
 }
+
+func (s Span) start() time.Duration { return s.From }
+func (s Span) text() string         { return fmt.Sprintf("%v@%v-%v", s.Share, s.From, s.To) }
 
 // Spans is a flag that can be given several times.
 type Spans []Span
@@ -315,13 +315,7 @@ func (s *Spans) Set(text string) error {
 }
 
 // String returns the text that Set reads.
-func (s *Spans) String() string {
-	var all []string
-	for _, x := range *s {
-		all = append(all, fmt.Sprintf("%v@%v-%v", x.Share, x.From, x.To))
-	}
-	return strings.Join(all, ",")
-}
+func (s *Spans) String() string { return joinEvents(*s) }
 
 // Type names the flag's argument.
 func (*Spans) Type() string { return "FRACTION@T1-T2" }

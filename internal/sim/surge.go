@@ -3,7 +3,6 @@ package sim
 import (
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
 )
 
@@ -12,6 +11,9 @@ type Surge struct {
 	Factor   float64
 	From, To time.Duration
 }
+
+func (s Surge) start() time.Duration { return s.From }
+func (s Surge) text() string         { return fmt.Sprintf("%v@%v-%v", s.Factor, s.From, s.To) }
 
 // Surges is a flag that can be given several times.
 type Surges []Surge
@@ -28,13 +30,7 @@ func (s *Surges) Set(text string) error {
 }
 
 // String returns the text that Set reads.
-func (s *Surges) String() string {
-	var all []string
-	for _, x := range *s {
-		all = append(all, fmt.Sprintf("%v@%v-%v", x.Factor, x.From, x.To))
-	}
-	return strings.Join(all, ",")
-}
+func (s *Surges) String() string { return joinEvents(*s) }
 
 // Type names the flag's argument.
 func (*Surges) Type() string { return "FACTOR@T1-T2" }
