@@ -100,9 +100,19 @@ type limitedConn struct {
 // ReadFrom exposes the ReadFrom of the underlying connection, which net/http needs for sendfile.
 func (c *limitedConn) ReadFrom(r io.Reader) (int64, error) { return io.Copy(c.Conn, r) }
 
+// tcp returns the underlying connection, if that is one of TCP.
+func (c *limitedConn) tcp() (*net.TCPConn, bool) {
+	conn := c.Conn
+	if counted, ok := conn.(*countedConn); ok {
+		conn = counted.Conn
+	}
+	tcp, ok := conn.(*net.TCPConn)
+	return tcp, ok
+}
+
 // CloseWrite exposes that of the underlying connection, which a tunnel needs.
 func (c *limitedConn) CloseWrite() error {
-	if tcp, ok := c.Conn.(*net.TCPConn); ok {
+	if tcp, ok := c.tcp(); ok {
 		return tcp.CloseWrite()
 	}
 	return errors.ErrUnsupported
@@ -110,11 +120,7 @@ func (c *limitedConn) CloseWrite() error {
 
 // SetLinger exposes that of the underlying connection, which selects whether Close resets it.
 func (c *limitedConn) SetLinger(seconds int) error {
-	conn := c.Conn
-	if counted, ok := conn.(*countedConn); ok {
-		conn = counted.Conn
-	}
-	if tcp, ok := conn.(*net.TCPConn); ok {
+	if tcp, ok := c.tcp(); ok {
 		return tcp.SetLinger(seconds)
 	}
 	return errors.ErrUnsupported

@@ -95,6 +95,34 @@ func TestEvictionSparesTunnels(t *testing.T) {
 	})
 }
 
+func TestTunnelCanCloseOneDirection(t *testing.T) {
+	l, err := Listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	client, err := net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	accepted, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer accepted.Close()
+	if err := accepted.(*limitedConn).CloseWrite(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := client.Read(make([]byte, 1)); err != io.EOF {
+		t.Errorf("the client reads %v, want EOF", err)
+	}
+	io.WriteString(client, "x")
+	if _, err := accepted.Read(make([]byte, 1)); err != nil {
+		t.Errorf("the other direction has ended: %v", err)
+	}
+}
+
 // The kernel may have the end of a response long after the server has finished it.
 func TestEvictionDoesNotResetFinishedResponse(t *testing.T) {
 	t.Parallel()
