@@ -172,6 +172,14 @@ const (
 	timerPoll
 )
 
+func setTimer[N ~uint64](e env.Env, what uint8, n N, d time.Duration) {
+	e.SetTimer(env.TimerKey{Machine: env.Messages, What: what, N: uint64(n)}, d)
+}
+
+func stopTimer[N ~uint64](e env.Env, what uint8, n N) {
+	e.StopTimer(env.TimerKey{Machine: env.Messages, What: what, N: uint64(n)})
+}
+
 // New returns a Carrier; cfg must be valid.
 func New(cfg Config, deps Deps) *Carrier {
 	cfg = cfg.withDefaults()
@@ -194,21 +202,21 @@ func New(cfg Config, deps Deps) *Carrier {
 
 // OnTimer handles the expiry of one of the Carrier's timers.
 func (c *Carrier) OnTimer(e env.Env, k env.TimerKey) {
-	switch k.What {
+	switch s := c.sends[env.Call(k.N)]; k.What {
 	case timerSend:
-		c.onDeadline(e, env.Call(k.N))
+		c.onDeadline(e, s)
 	case timerRepeat:
-		c.onRepeat(e, env.Call(k.N))
+		c.onRepeat(e, s)
 	case timerDirect:
-		c.onReplyTimeout(e, env.Call(k.N))
+		c.onReplyTimeout(e, s)
 	case timerVerify:
-		c.acceptRefusal(e, c.sends[env.Call(k.N)])
+		c.acceptRefusal(e, s)
 	case timerLane:
-		c.onLaneTimer(e, c.sends[env.Call(k.N)])
+		c.onLaneTimer(e, s)
 	case timerInbound:
 		c.onInboundTimer(e, k.N)
 	case timerPoll:
-		c.onPollTimer(e, c.sends[env.Call(k.N)])
+		c.onPollTimer(e, s)
 	case timerRotate:
 		c.seen.rotate(e)
 	default:

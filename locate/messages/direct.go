@@ -15,16 +15,12 @@ import (
 // destination, dialing it if necessary. Both copies have the same call number, so a destination
 // that already has the message does not deliver it again, and resends its reply.
 
-func directTimer(call env.Call) env.TimerKey {
-	return env.TimerKey{Machine: env.Messages, What: timerDirect, N: uint64(call)}
-}
-
 // tryDirect dials node and sends it the current attempt if s.direct is set, that is, if
 // intermediate nodes are thought to drop messages. It reports whether it sent the attempt. If
 // s.direct is not set, it starts the timer after which an unanswered message is sent directly.
 func (c *Carrier) tryDirect(e env.Env, s *send, node idspace.ID) bool {
 	if c.mustGoDirect(s) {
-		e.SetTimer(directTimer(s.Call), c.Router.Stretched(repeatDelay)) // The reply may be lost.
+		setTimer(e, timerDirect, s.Call, c.Router.Stretched(repeatDelay)) // The reply may be lost.
 		c.sendCopy(e, s, false)
 		return true
 	}
@@ -35,7 +31,7 @@ func (c *Carrier) tryDirect(e env.Env, s *send, node idspace.ID) bool {
 		c.sendCopy(e, s, false)
 		return true
 	}
-	e.SetTimer(directTimer(s.Call), c.Router.Stretched(repeatDelay))
+	setTimer(e, timerDirect, s.Call, c.Router.Stretched(repeatDelay))
 	return false
 }
 
@@ -55,12 +51,11 @@ func (c *Carrier) sendCopy(e env.Env, s *send, resent bool) {
 // onReplyTimeout handles a message that has had no reply for a while. It probes the destination,
 // and a second copy is sent directly only if the probe succeeds. If a copy went to a dead node,
 // this node could not know whether it was delivered, and so could not try another server.
-func (c *Carrier) onReplyTimeout(e env.Env, call env.Call) {
-	s := c.sends[call]
+func (c *Carrier) onReplyTimeout(e env.Env, s *send) {
 	switch {
 	case s == nil || s.call == 0:
 	case !c.Router.HasRoom(e):
-		e.SetTimer(directTimer(call), c.Router.RetryAfter(e))
+		setTimer(e, timerDirect, s.Call, c.Router.RetryAfter(e))
 	default:
 		s.probing = true
 		e.Post(&env.Probe{Peer: s.destination(), Use: wire.Use_USE_NONE, For: env.Messages})
@@ -121,13 +116,9 @@ func (c *Carrier) shouldVerify(s *send, why wire.Refusal) bool {
 // If the probe or the whole send times out, the refusal is believed.
 func (c *Carrier) verifyRefusal(e env.Env, s *send, why wire.Refusal, r hopRefusal) {
 	s.last, s.verifying, s.verified = why, r, true
-	e.StopTimer(directTimer(s.Call))
-	e.SetTimer(verifyTimer(s.Call), verifyTimeout)
+	stopTimer(e, timerDirect, s.Call)
+	setTimer(e, timerVerify, s.Call, verifyTimeout)
 	e.Post(&env.Probe{Peer: s.destination(), Use: wire.Use_USE_NONE, For: env.Messages})
-}
-
-func verifyTimer(call env.Call) env.TimerKey {
-	return env.TimerKey{Machine: env.Messages, What: timerVerify, N: uint64(call)}
 }
 
 // OnVerdict handles v, the result of a liveness probe, and continues the sends whose
@@ -157,11 +148,11 @@ func (c *Carrier) OnVerdict(e env.Env, v *env.Verdict) {
 func (c *Carrier) bypassRefusal(e env.Env, s *send) {
 	r := s.verifying
 	s.verifying = hopRefusal{}
-	e.StopTimer(verifyTimer(s.Call))
+	stopTimer(e, timerVerify, s.Call)
 	indeterminate := s.indeterminate
 	s.direct, s.indeterminate, s.call = true, r.wasIndeterminate, r.call
 	c.calls[r.call], s.bypassed = s, r.trail
-	e.SetTimer(directTimer(s.Call), c.Router.Stretched(repeatDelay)) // It may be rerouted to the same hop.
+	setTimer(e, timerDirect, s.Call, c.Router.Stretched(repeatDelay)) // It may be rerouted to the same hop.
 	c.sendCopy(e, s, indeterminate)
 }
 
@@ -172,7 +163,7 @@ func (c *Carrier) acceptRefusal(e env.Env, s *send) {
 		return
 	}
 	s.verifying, s.unverified = hopRefusal{}, s.verifying
-	e.StopTimer(verifyTimer(s.Call))
+	stopTimer(e, timerVerify, s.Call)
 	if s.indeterminate {
 		c.giveUp(e, s, env.MaybeDelivered)
 		return

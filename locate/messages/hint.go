@@ -47,7 +47,7 @@ func (c *Carrier) Lead(e env.Env, r *wire.Routed, open func(idspace.ID) bool) (l
 		if earlier, ok := c.redirects[raced]; ok && m.App == cancelApp { // The nearest server may have changed.
 			return earlier, true
 		}
-		lead, ok = c.hintToNearest(e, r, key, open)
+		lead, ok = c.hintToNearest(e, key, open)
 		if ok {
 			putRecent(c.redirects, raced, lead)
 		}
@@ -78,28 +78,27 @@ const builtinAppPrefix = "/tapestry/"
 // hintToNearest returns a route hint for a raced message, which any server of the object may
 // handle. The hint redirects the message to the server with the shortest route from this node.
 // One with weight 0 would refuse it.
-func (c *Carrier) hintToNearest(e env.Env, r *wire.Routed, key pointers.Key, open func(idspace.ID) bool) (lead routing.Lead, ok bool) {
+func (c *Carrier) hintToNearest(e env.Env, key pointers.Key, open func(idspace.ID) bool) (lead routing.Lead, ok bool) {
 	live := c.Store.Live(key, e.Now(), maxServers)
 	isDrained := func(p *pointers.Pointer) bool { return p.Server.Node().Weight() == 0 }
 	if slices.ContainsFunc(live, func(p *pointers.Pointer) bool { return !isDrained(p) && !p.Server.ReportedDead() }) {
 		live = slices.DeleteFunc(live, isDrained)
 	}
-	var routes []route
-	if len(live) > 0 {
-		lead.Key = live[0].Server.ID
-		routes = c.storedRoutes(e, live, open)
+	if len(live) == 0 {
+		return lead, false
 	}
-	if len(routes) > 0 {
+	lead.Key = live[0].Server.ID
+	if routes := c.storedRoutes(e, live, open); len(routes) > 0 {
 		best := slices.MinFunc(routes, compareRoutes)
 		lead = routing.Lead{Key: best.server, To: best.first}
 	}
-	lead.Routers = c.recordOf(e, key, lead.Key).GetRouters()
-	return lead, len(live) > 0 || len(routes) > 0
+	lead.Routers = c.recordOf(key, lead.Key).GetRouters()
+	return lead, true
 }
 
 // recordOf returns the node record of a server of the object key, or nil if no pointer to that
 // server is stored here.
-func (c *Carrier) recordOf(e env.Env, key pointers.Key, server idspace.ID) *wire.NodeRecord {
+func (c *Carrier) recordOf(key pointers.Key, server idspace.ID) *wire.NodeRecord {
 	if p := c.Store.Lookup(key, server); p != nil {
 		return p.Server.Node()
 	}

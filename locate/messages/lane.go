@@ -54,10 +54,6 @@ func (c *Carrier) laneIsFull(to idspace.ID, app string) bool {
 	return l != nil && l.isFull()
 }
 
-func laneTimer(call env.Call) env.TimerKey {
-	return env.TimerKey{Machine: env.Messages, What: timerLane, N: uint64(call)}
-}
-
 // enterLane reports whether s may be sent to the destination now. Otherwise s waits in the lane, or
 // has ended.
 func (c *Carrier) enterLane(e env.Env, s *send, to idspace.ID) bool {
@@ -92,7 +88,7 @@ func (c *Carrier) enterLane(e env.Env, s *send, to idspace.ID) bool {
 func (l *lane) enqueue(e env.Env, s *send, at int) {
 	s.lane, s.waiting = l, true
 	l.waiting = slices.Insert(l.waiting, at, s)
-	e.SetTimer(laneTimer(s.Call), s.waitUntil.Sub(e.Now()))
+	setTimer(e, timerLane, s.Call, s.waitUntil.Sub(e.Now()))
 }
 
 // leaveLane removes s from its lane, if it has one.
@@ -104,7 +100,7 @@ func (c *Carrier) leaveLane(e env.Env, s *send) {
 	if s.waiting {
 		i := slices.Index(l.waiting, s)
 		l.waiting = slices.Delete(l.waiting, i, i+1)
-		e.StopTimer(laneTimer(s.Call))
+		stopTimer(e, timerLane, s.Call)
 	} else {
 		l.active--
 	}
@@ -123,7 +119,7 @@ func (l *lane) admit(e env.Env) {
 		l.waiting[0], l.waiting = nil, l.waiting[1:]
 		s.waiting = false
 		l.active++
-		e.SetTimer(laneTimer(s.Call), 0)
+		setTimer(e, timerLane, s.Call, 0)
 	}
 }
 

@@ -72,7 +72,7 @@ func (c *Carrier) checkDelivery(e env.Env, u *env.Upcall, in inbound) wire.Refus
 		return wire.Refusal_REFUSAL_NO_ROUTE
 	case !u.GUID.IsZero() && !c.Served.Has(pointers.Key{GUID: u.GUID, App: u.App}):
 		return wire.Refusal_REFUSAL_STALE
-	case c.racedWeight(e, u) == 0:
+	case c.racedWeight(u) == 0:
 		return wire.Refusal_REFUSAL_STALE // If no other server replies, the sender returns after a lookup.
 	case !c.hasRoomFor(in.from):
 		return wire.Refusal_REFUSAL_BUSY
@@ -109,12 +109,12 @@ func (c *Carrier) startHandler(e env.Env, u *env.Upcall, in inbound) {
 	c.ticket++
 	u.For, u.Ticket = env.Messages, c.ticket
 	in.id = u.ID
-	in.weighted = c.racedWeight(e, u) != wire.DefaultWeight
+	in.weighted = c.racedWeight(u) != wire.DefaultWeight
 	in.deadline = u.Deadline
 	in.polled = e.Now()
 	c.inbound[u.Ticket] = in
 	c.perPeer[in.from]++
-	e.SetTimer(inboundTimer(u.Ticket), min(u.Deadline.Sub(e.Now()), handlerLease))
+	setTimer(e, timerInbound, u.Ticket, min(u.Deadline.Sub(e.Now()), handlerLease))
 	e.Deliver(u)
 }
 
@@ -130,12 +130,8 @@ func (c *Carrier) removeInbound(e env.Env, ticket uint64) *wire.Routed {
 	if c.perPeer[in.from] == 0 {
 		delete(c.perPeer, in.from)
 	}
-	e.StopTimer(inboundTimer(ticket))
+	stopTimer(e, timerInbound, ticket)
 	return in.request
-}
-
-func inboundTimer(ticket uint64) env.TimerKey {
-	return env.TimerKey{Machine: env.Messages, What: timerInbound, N: ticket}
 }
 
 // forward decides about a message in transit. A poll ends where its message was intercepted.

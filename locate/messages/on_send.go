@@ -41,7 +41,7 @@ func (c *Carrier) OnSend(e env.Env, m *env.SendRequest) {
 	s.waitUntil = e.Now().Add(s.Deadline.Sub(e.Now()) / 2)
 	c.sends[s.Call] = s
 	c.perApp[s.App]++
-	e.SetTimer(sendTimer(s.Call), max(s.Deadline.Sub(e.Now()), 0))
+	setTimer(e, timerSend, s.Call, max(s.Deadline.Sub(e.Now()), 0))
 	if s.Object {
 		c.findServer(e, s)
 		return
@@ -67,10 +67,6 @@ func (c *Carrier) findServer(e env.Env, s *send) {
 	default:
 		c.locate(e, s)
 	}
-}
-
-func sendTimer(call env.Call) env.TimerKey {
-	return env.TimerKey{Machine: env.Messages, What: timerSend, N: uint64(call)}
 }
 
 // locate starts a lookup of the object's servers. The first lookup for a message returns as soon as
@@ -291,12 +287,11 @@ func (c *Carrier) originOf(m *wire.AppMessage, call uint64, key []byte) *wire.Me
 }
 
 // onDeadline ends a send at its deadline.
-func (c *Carrier) onDeadline(e env.Env, call env.Call) {
-	s := c.sends[call]
+func (c *Carrier) onDeadline(e env.Env, s *send) {
 	switch {
 	case s == nil:
 	case s.Grace > 0 && (s.call != 0 || len(s.earlier) > 0):
-		e.SetTimer(sendTimer(call), max(s.Deadline.Add(s.Grace).Sub(e.Now()), 0))
+		setTimer(e, timerSend, s.Call, max(s.Deadline.Add(s.Grace).Sub(e.Now()), 0))
 		s.Deadline, s.Grace = s.Deadline.Add(s.Grace), 0
 	case len(s.tried) > 0 || s.last != wire.Refusal_REFUSAL_NONE:
 		c.end(e, s, statusOf(s.last))
@@ -330,10 +325,10 @@ func (c *Carrier) remove(e env.Env, s *send) {
 	for _, a := range s.earlier {
 		delete(c.calls, a.call)
 	}
-	e.StopTimer(sendTimer(s.Call))
-	e.StopTimer(repeatTimer(s.Call))
-	e.StopTimer(directTimer(s.Call))
-	e.StopTimer(verifyTimer(s.Call))
+	stopTimer(e, timerSend, s.Call)
+	stopTimer(e, timerRepeat, s.Call)
+	stopTimer(e, timerDirect, s.Call)
+	stopTimer(e, timerVerify, s.Call)
 }
 
 func (c *Carrier) deliver(e env.Env, s *send, status env.Status) {

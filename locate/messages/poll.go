@@ -57,10 +57,6 @@ type poller struct {
 	confirmed mono.Time // when the handler was last known to run, or else began
 }
 
-func pollTimer(call env.Call) env.TimerKey {
-	return env.TimerKey{Machine: env.Messages, What: timerPoll, N: uint64(call)}
-}
-
 // startPolls starts the polls for a new attempt, unless its deadline is near anyway. The attempts
 // of a repeated message share their polls.
 func (c *Carrier) startPolls(e env.Env, s *send) {
@@ -75,13 +71,13 @@ func (c *Carrier) startPolls(e env.Env, s *send) {
 	if s.hasDestination() {
 		s.poll.node = s.destination()
 	}
-	e.SetTimer(pollTimer(s.Call), pollInterval)
+	setTimer(e, timerPoll, s.Call, pollInterval)
 }
 
 func (c *Carrier) stopPolls(e env.Env, s *send) {
 	if s.poll.active {
 		delete(c.polls, s.poll.call)
-		e.StopTimer(pollTimer(s.Call))
+		stopTimer(e, timerPoll, s.Call)
 		s.poll = poller{}
 	}
 }
@@ -91,7 +87,7 @@ func (c *Carrier) onPollTimer(e env.Env, s *send) {
 	switch {
 	case s == nil:
 	case s.call == 0 && !s.Repeat: // between two attempts
-		e.SetTimer(pollTimer(s.Call), pollInterval)
+		setTimer(e, timerPoll, s.Call, pollInterval)
 	case e.Now().Sub(s.poll.confirmed) > handlerLease:
 		c.onHandlerLost(e, s, "no sign of the handler for two minutes")
 	default:
@@ -105,7 +101,7 @@ func (c *Carrier) sendPoll(e env.Env, s *send) {
 	delete(c.polls, p.call)
 	p.call = env.Call(e.Rand().Uint64())
 	c.polls[p.call] = s
-	e.SetTimer(pollTimer(s.Call), pollTimeout)
+	setTimer(e, timerPoll, s.Call, pollTimeout)
 	key := p.node
 	if key.IsZero() {
 		key = s.Key
@@ -152,11 +148,11 @@ func (c *Carrier) onPollResult(e env.Env, s *send, r *wire.Routed, why wire.Refu
 		p.excluded = nil
 	}
 	if !missed {
-		e.SetTimer(pollTimer(s.Call), pollInterval)
+		setTimer(e, timerPoll, s.Call, pollInterval)
 		return
 	}
 	p.misses++
-	e.SetTimer(pollTimer(s.Call), pollRetryDelay)
+	setTimer(e, timerPoll, s.Call, pollRetryDelay)
 	if p.misses >= maxSearchMisses || (p.misses >= maxMisses && !p.node.IsZero()) {
 		c.onHandlerLost(e, s, "the destination has failed, restarted or become unreachable")
 	}
@@ -256,7 +252,7 @@ func (c *Carrier) answerPoll(e env.Env, r *wire.Routed, u *env.Upcall) {
 func (c *Carrier) onInboundTimer(e env.Env, ticket uint64) {
 	in := c.inbound[ticket]
 	if left := min(in.deadline, in.polled.Add(handlerLease)).Sub(e.Now()); left > 0 {
-		e.SetTimer(inboundTimer(ticket), left)
+		setTimer(e, timerInbound, ticket, left)
 		return
 	}
 	c.removeInbound(e, ticket)

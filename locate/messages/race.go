@@ -46,11 +46,11 @@ func (c *Carrier) race(e env.Env, s *send) {
 }
 
 // racedWeight returns this node's weight if u is a raced copy, and otherwise the default.
-func (c *Carrier) racedWeight(e env.Env, u *env.Upcall) int {
+func (c *Carrier) racedWeight(u *env.Upcall) int {
 	if u.Race == 0 {
 		return wire.DefaultWeight
 	}
-	return c.recordOf(e, pointers.Key{GUID: u.GUID, App: u.App}, c.cfg.Self).Weight()
+	return c.recordOf(pointers.Key{GUID: u.GUID, App: u.App}, c.cfg.Self).Weight()
 }
 
 // raceToNear sends a copy of the message to each nearby neighbor that may store a pointer to the
@@ -98,7 +98,7 @@ func (c *Carrier) copyFailed(e env.Env, s *send, r *wire.Routed) {
 // failed or timed out.
 func (c *Carrier) endRace(e env.Env, s *send) {
 	s.racing, s.direct = false, !c.cfg.Trusting && len(s.earlier) > 0
-	e.StopTimer(repeatTimer(s.Call))
+	stopTimer(e, timerRepeat, s.Call)
 	c.locate(e, s)
 }
 

@@ -18,10 +18,6 @@ import (
 // lengthened while this node itself is slow.
 const repeatDelay = 1500 * time.Millisecond
 
-func repeatTimer(call env.Call) env.TimerKey {
-	return env.TimerKey{Machine: env.Messages, What: timerRepeat, N: uint64(call)}
-}
-
 // scheduleRepeat schedules the next attempt of s, if Repeat is set.
 func (c *Carrier) scheduleRepeat(e env.Env, s *send) {
 	if s.Repeat && c.sends[s.Call] == s {
@@ -32,14 +28,13 @@ func (c *Carrier) scheduleRepeat(e env.Env, s *send) {
 
 func (c *Carrier) repeatIn(e env.Env, s *send, d time.Duration) {
 	s.due = e.Now().Add(d)
-	e.SetTimer(repeatTimer(s.Call), d)
+	setTimer(e, timerRepeat, s.Call, d)
 }
 
 // onRepeat handles the repeat timer of an unanswered send. If parallel copies are in flight (see
 // race.go), the send falls back to a lookup. Otherwise the message is sent again, as parallel
 // copies if Raced is set.
-func (c *Carrier) onRepeat(e env.Env, call env.Call) {
-	s := c.sends[call]
+func (c *Carrier) onRepeat(e env.Env, s *send) {
 	switch {
 	case s == nil:
 	case s.racing:
