@@ -111,15 +111,17 @@ func (c collector) addReplica(a *lookup, f *wire.FoundReplica, via []idspace.ID,
 	if !ok {
 		return fmt.Errorf("in zone %q, not in %q", o.node.Zone, a.Zone)
 	}
-	c.merge(a, &replica{
+	c.merge(a, newReplica(f, o, match, via), now)
+	return nil
+}
+
+// newReplica returns the result for f, whose records o has decoded.
+func newReplica(f *wire.FoundReplica, o decodedReplica, match int, via []idspace.ID) *replica {
+	return &replica{
 		Server: o.server, Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Via: via, Coord: wire.CoordIn(f.Coord), Doors: f.Doors,
 		Sequence: o.sequence, Routers: o.node.Routers, Guests: o.node.Guests,
-		pointer:      f.Pointer,
-		node:         o.node,
-		match:        match,
-		reportedDead: f.Doubted,
-	}, now)
-	return nil
+		pointer: f.Pointer, node: o.node, match: match, reportedDead: f.Doubted,
+	}
 }
 
 // addStored adds a pointer from the local store to a lookup's results. Unlike addReplica, it builds
@@ -130,11 +132,8 @@ func (c collector) addStored(a *lookup, o offer, now mono.Time) {
 		return
 	}
 	f := o.summary(now)
-	c.merge(a, &replica{
-		Server: o.Server.ID, Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Coord: wire.CoordIn(f.Coord),
-		Sequence: o.Sequence(), Routers: node.Routers, Guests: node.Guests,
-		pointer: o.Record(), node: node, match: o.match, reportedDead: f.Doubted,
-	}, now)
+	f.Pointer = o.Record()
+	c.merge(a, newReplica(f, decodedReplica{server: o.Server.ID, node: node, sequence: o.Sequence()}, o.match, nil), now)
 }
 
 // foundWith returns the replica that this node has verified with the same records as f, or nil.

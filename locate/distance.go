@@ -86,6 +86,11 @@ func compareReplicas(a, b *replica) int {
 	return cmp.Or(compareClass(a, b), falseFirst(!a.Measured, !b.Measured), cmp.Compare(a.RTT, b.RTT), idspace.Compare(a.Server, b.Server))
 }
 
+// compareOfferClass is compareClass for offers.
+func compareOfferClass(a, b offer) int {
+	return cmp.Or(falseFirst(a.Server.ReportedDead(), b.Server.ReportedDead()), cmp.Compare(b.match, a.match))
+}
+
 // compareShown orders replicas by class, and then by the RTT that the caller sees. It breaks no
 // tie, because raised estimates are often equal.
 func compareShown(a, b *replica) int {

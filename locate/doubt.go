@@ -67,9 +67,9 @@ func (d doubts) mark(e env.Env, reply *wire.LocateReply) {
 }
 
 // mustRepeat reports whether a fresh lookup has to treat a root's reply as a refusal, because the
-// withdrawal of a server may be on its way to that root.
-func (d doubts) mustRepeat(e env.Env, a *lookup, m *wire.LocateReply) bool {
-	return a.Fresh && !a.Prompt && (absence.Doubt(m.Doubt).RootsAreMoving() || d.ofNode(e).RootsAreMoving())
+// withdrawal of a server may be on its way to that root. root is the doubt in the reply.
+func (d doubts) mustRepeat(e env.Env, a *lookup, root absence.Doubt) bool {
+	return a.Fresh && !a.Prompt && (root.RootsAreMoving() || d.ofNode(e).RootsAreMoving())
 }
 
 // isBeyondPartition reports whether a server is known not to be on this node's side of a partition.

@@ -156,7 +156,7 @@ const estimateMargin = 3
 
 // byRTT orders replicas like compareReplicas, but treats measured and estimated RTTs alike.
 func byRTT(a, b *replica) int {
-	return cmp.Or(compareClass(a, b), cmp.Compare(a.RTT, b.RTT), idspace.Compare(a.Server, b.Server))
+	return cmp.Or(compareShown(a, b), idspace.Compare(a.Server, b.Server))
 }
 
 // onVerdict passes v, the result of an RTT probe of a server, to the lookups that wait for it.

@@ -111,7 +111,7 @@ func (ls *lookups) onNearbyHop(e env.Env, r *wire.Routed, at routing.At) routing
 	if m.AskNearby && !ls.view.IsClient() && objectOf(m).Valid() {
 		ls.askForClient(e, r, m, reply)
 	} else {
-		ls.router.Answer(e, r, wire.Pack(reply.Brief()), wire.Refusal_REFUSAL_NONE)
+		rs.answer(e, r, reply)
 	}
 	return routing.Consumed
 }
@@ -148,7 +148,7 @@ func (ls *lookups) answerClient(e env.Env, a *lookup, status env.Status) {
 		ls.router.Answer(e, a.nearby.client, nil, wire.Refusal_REFUSAL_BUSY)
 		return
 	}
-	ls.router.Answer(e, a.nearby.client, wire.Pack(a.nearby.reply.Brief()), wire.Refusal_REFUSAL_NONE)
+	ls.responder.answer(e, a.nearby.client, a.nearby.reply)
 }
 
 // onNearbyReply handles the end of the query r. m is nil if it was refused or could not be sent.
@@ -163,8 +163,7 @@ func (ls *lookups) onNearbyReply(e env.Env, a *lookup, r *wire.Routed, m *wire.L
 	default:
 		// A node of release 0.10.0 lists distant servers too.
 		m.Replicas = slices.DeleteFunc(m.Replicas, func(f *wire.FoundReplica) bool { return claimedRTT(f) > maxDetour*a.Within })
-		ls.collector.addReplicas(e, a, m, via(r), true)
-		a.otherTraces = append(a.otherTraces, env.Way{Hops: r.Notes, Answered: e.Now()})
+		ls.addOtherReply(e, a, r, m, true)
 		ls.onReplicas(e, a)
 	}
 	if a.phase != finished && a.nearby.awaited > 0 && a.nearby.awaited == (len(a.near)-1)/2 {

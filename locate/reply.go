@@ -40,6 +40,14 @@ func (ls *lookups) onOtherReply(e env.Env, q query, r *wire.Routed) {
 	}
 }
 
+// addOtherReply adds the replicas and the trace of a reply to a query that was not for a root. See
+// addReplicas for direct and empty.
+func (ls *lookups) addOtherReply(e env.Env, a *lookup, r *wire.Routed, m *wire.LocateReply, direct bool) (empty bool) {
+	empty, _ = ls.collector.addReplicas(e, a, m, via(r), direct)
+	a.otherTraces = append(a.otherTraces, env.Way{Hops: r.Notes, Answered: e.Now()})
+	return empty
+}
+
 // onRefusal handles a refusal or a malformed reply. Neither proves absence, so the root is queried
 // again on timeout.
 func (ls *lookups) onRefusal(e env.Env, q query, r *wire.Routed) {
@@ -89,7 +97,7 @@ func (c collector) serversIfFull(m *wire.LocateReply) (named []idspace.ID) {
 func (ls *lookups) onUnsure(e env.Env, q query, r *wire.Routed, why absence.Doubt) {
 	at := &q.lookup.roots[q.salt]
 	at.unsure, at.doubt, at.isSelf = true, why, via(r) == nil
-	if q.lookup.Fresh && !q.lookup.Prompt && (why.RootsAreMoving() || ls.doubts.ofNode(e).RootsAreMoving()) {
+	if ls.doubts.mustRepeat(e, q.lookup, why) {
 		at.tries = 1 // The root responds, and is needed for the quorum, so it is not given up on.
 	}
 	if at.isSelf {

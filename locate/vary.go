@@ -44,9 +44,7 @@ func sortBlurred[T any](e env.Env, servers []T, rtt func(T) time.Duration, class
 // take returns up to limit of the sorted offers.
 func (by requester) take(e env.Env, offers []offer, limit int) []offer {
 	if by.wantsVariety && len(offers) > limit {
-		vary(e, offers, limit, by.spent, func(o offer) time.Duration { return o.rtt }, func(a, b offer) int {
-			return cmp.Or(falseFirst(a.Server.ReportedDead(), b.Server.ReportedDead()), cmp.Compare(b.match, a.match))
-		})
+		vary(e, offers, limit, by.spent, func(o offer) time.Duration { return o.rtt }, compareOfferClass)
 	}
 	return offers[:min(len(offers), limit)]
 }
