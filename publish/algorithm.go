@@ -98,7 +98,7 @@ func (p *Publisher) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verd
 		p.holder.acknowledge(e, r, result.Pointer.Sequence())
 	case !at.Root:
 		return routing.Continue // on to the next hop, even if this hop's store is full
-	case isUnstored(result): // Addition: limits.
+	case result.Pointer == nil: // Addition: limits.
 		p.holder.answerUnstored(e, r, at, result)
 	case p.holder.mustDelay(e, result.Pointer): // Addition: copies need a tombstone first.
 		p.holder.delay(r, result.Pointer)
@@ -177,16 +177,18 @@ func (rp *republisher) onTimer(e env.Env) {
 // immediately, and sends a tombstone along the paths of its pointers, unless removing it from its
 // run is enough. The object may have been published before a restart.
 func (p *Publisher) OnUnpublish(e env.Env, m *env.UnpublishRequest) {
-	key := pointers.Key{GUID: m.GUID, App: m.App}
-	if !p.checkCall(e, m.Call, key) {
+	p.unpublish(e, withdrawal{call: m.Call, app: m.App, objects: []idspace.ID{m.GUID}, deadline: deadlineOrDefault(e, m.Deadline)})
+}
+
+// unpublish carries out w, which may also be for a batch.
+func (p *Publisher) unpublish(e env.Env, w withdrawal) {
+	if !p.checkCall(e, w.call, pointers.Key{App: w.app}) {
 		return
 	}
-	w := withdrawal{call: m.Call, app: m.App, objects: []idspace.ID{m.GUID}, deadline: p.timers.deadline(e, m.Deadline)}
 	if p.removals.tryBegin(e, w) { // Addition: an object in a run may need no tombstone.
 		return
 	}
 	pub := &publication{app: w.app, objects: w.objects, withdrawn: true}
 	p.publications.stopServing(e, pub)
-	pub.waiters = []*waiter{p.waiters.add(e, w.call, w.deadline)}
-	p.publications.beginSingle(e, key, pub)
+	p.publications.sendTombstones(e, pub, w)
 }

@@ -76,7 +76,7 @@ func (as *audits) addImplausibleRoots(e env.Env, pub *publication) {
 		}
 	}
 	if len(salts) > 0 {
-		as.schedule(e, scheduledAudit{key: pub.key(pub.objects[0]), salts: salts}, auditDelay/2+randomDuration(e, auditDelay))
+		as.schedule(e, scheduledAudit{key: pub.key(pub.objects[0]), salts: salts}, env.Jitter(e, auditDelay))
 	}
 }
 
@@ -151,7 +151,7 @@ func (as *audits) repeatIfNeeded(e env.Env, m *env.Audited, pub *publication) {
 	case missing && len(m.Salts) < as.roots: // a pointer was missing, so audit the other keys too
 		as.schedule(e, scheduledAudit{key: key}, recheckDelay)
 	case missing || unanswered || pub != nil:
-		as.schedule(e, scheduledAudit{key: key, failures: min(m.Before+1, maxAuditDoublings)}, (auditRetryDelay/2+randomDuration(e, auditRetryDelay))<<m.Before)
+		as.schedule(e, scheduledAudit{key: key, failures: min(m.Before+1, maxAuditDoublings)}, env.Jitter(e, auditRetryDelay)<<m.Before)
 	}
 }
 

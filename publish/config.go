@@ -1,6 +1,7 @@
 package publish
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"time"
@@ -63,12 +64,8 @@ func (c Config) Validate() error {
 }
 
 func (c Config) withDefaults() Config {
-	if c.Roots == 0 {
-		c.Roots = 4
-	}
-	if c.Acks == 0 {
-		c.Acks = min(3, c.Roots)
-	}
+	c.Roots = cmp.Or(c.Roots, 4)
+	c.Acks = cmp.Or(c.Acks, min(3, c.Roots))
 	defaults.Fill(c.settings())
 	return c
 }

@@ -63,11 +63,6 @@ func (h *holder) refuseInvalid(e env.Env, r *wire.Routed, at routing.At, why str
 	h.router.Answer(e, r, nil, wire.Refusal_REFUSAL_INVALID)
 }
 
-// isUnstored reports whether a deposit has left this node without a record from the server.
-func isUnstored(result pointers.Result) bool {
-	return result.Kind == pointers.Ignored || result.Kind == pointers.Full || result.Kind == pointers.NotHeld
-}
-
 // answerUnstored replies to a request whose record this root has not stored.
 func (h *holder) answerUnstored(e env.Env, r *wire.Routed, at routing.At, result pointers.Result) {
 	switch result.Kind {

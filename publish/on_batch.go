@@ -33,23 +33,14 @@ func (p *Publisher) OnPublishBatch(e env.Env, m *env.PublishBatchRequest) {
 	for _, guid := range pub.objects {
 		p.Served.Add(pub.key(guid))
 	}
-	p.republisher.schedule(e, p.publications.beginBatch(e, pub, m.Part, p.timers.deadline(e, m.Deadline)), in)
+	p.republisher.schedule(e, p.publications.beginBatch(e, pub, m.Part, deadlineOrDefault(e, m.Deadline)), in)
 	p.waiters.awaitBatch(e, pub, m.Call, m.Deadline)
 }
 
 // OnUnpublishBatch withdraws many objects, however they were published. The outcome lists the
 // objects whose withdrawal too few roots acknowledged.
 func (p *Publisher) OnUnpublishBatch(e env.Env, m *env.UnpublishBatchRequest) {
-	if !p.checkCall(e, m.Call, pointers.Key{App: m.App}) {
-		return
-	}
-	w := withdrawal{call: m.Call, app: m.App, objects: objectsOf(m.Part), part: m.Part, deadline: p.timers.deadline(e, m.Deadline)}
-	if p.removals.tryBegin(e, w) {
-		return
-	}
-	pub := &publication{app: w.app, objects: w.objects, withdrawn: true}
-	p.publications.stopServing(e, pub)
-	p.publications.sendTombstones(e, pub, w)
+	p.unpublish(e, withdrawal{call: m.Call, app: m.App, objects: objectsOf(m.Part), part: m.Part, deadline: deadlineOrDefault(e, m.Deadline)})
 }
 
 func objectsOf(part *batch.Part) (guids []idspace.ID) {

@@ -19,7 +19,7 @@ func (p *Publisher) OnPublishRun(e env.Env, m *env.PublishRunRequest) {
 // OnWithdrawRuns withdraws whole runs, with one signature each. Their holders keep them for a
 // while, in case this node restarts.
 func (p *Publisher) OnWithdrawRuns(e env.Env, m *env.WithdrawRunsRequest) {
-	p.runWaits.add(e, p.runs.withdraw(e, m.Keep, env.Draining), p.timers.deadline(e, m.Deadline), func(e env.Env) {
+	p.runWaits.add(e, p.runs.withdraw(e, m.Keep, env.Draining), deadlineOrDefault(e, m.Deadline), func(e env.Env) {
 		e.Deliver(&env.Outcome{Call: m.Call, Status: env.OK})
 	})
 }
@@ -33,7 +33,7 @@ func (p *Publisher) RunStatus() (s pointers.RunStatus) { return p.runs.status() 
 
 // OnRunProgress is called from within package placement, so it defers the calls to a timer.
 func (p *Publisher) OnRunProgress(e env.Env, seg *pointers.Segment) {
-	seg.State.Restoring = seg.State.Restoring && p.Store.Unplaced(seg, p.cfg.Acks) > 0
+	seg.State.Restoring = seg.State.Restoring && p.Store.RunTable.Unplaced(seg, p.cfg.Acks) > 0
 	if p.runs.isAwaited(seg) || len(p.runWaits.pending)+len(p.removals.pending) > 0 {
 		p.timers.arm(e, timerRunCalls, e.Now())
 	}

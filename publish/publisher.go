@@ -112,10 +112,7 @@ func (p *Publisher) buildBaseParts(cfg Config) {
 		router: p.Router, placement: p.Placement, store: p.Store,
 		nodeRecord: cfg.Record, attempts: make(map[env.Call]attempt),
 	}
-	p.waiters = &waiters{
-		timers: p.timers,
-		byCall: make(map[env.Call]*waiter),
-	}
+	p.waiters = &waiters{byCall: make(map[env.Call]*waiter)}
 	p.runWaits = &runWaits{
 		timers: p.timers,
 	}

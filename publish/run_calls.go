@@ -59,7 +59,7 @@ func (rs *runs) publish(e env.Env, m *env.PublishRunRequest) bool {
 		return false
 	}
 	call := &runCall{
-		call: m.Call, seg: seg, omitted: c.Removed, deadline: rs.timers.deadline(e, m.Deadline), merge: m.Existing,
+		call: m.Call, seg: seg, omitted: c.Removed, deadline: deadlineOrDefault(e, m.Deadline), merge: m.Existing,
 		unplaced: seg.Len(), placedAt: e.Now(),
 	}
 	rs.calls = append(rs.calls, call)
@@ -76,7 +76,7 @@ func inProgress(at pointers.Progress) bool { return at.Missing != at.Refused }
 // evaluate ends the calls that are decided or have timed out.
 func (rs *runs) evaluate(e env.Env) {
 	for _, c := range slices.Clone(rs.calls) {
-		c.observe(e.Now(), rs.store.Unplaced(c.seg, rs.acks))
+		c.observe(e.Now(), rs.store.RunTable.Unplaced(c.seg, rs.acks))
 		switch r := c.seg.State.Run; {
 		case c.seg.State.Dropped || c.unplaced == 0:
 			e.Deliver(rs.endCall(e, c, env.OK))

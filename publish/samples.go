@@ -79,7 +79,7 @@ func (ss *samples) add(e env.Env, s *sampling) {
 	if ss.trusting || slices.ContainsFunc(ss.samplings, func(o *sampling) bool { return o.batch == s.batch && o.run == s.run }) {
 		return
 	}
-	s.due = e.Now().Add(auditDelay/2 + randomDuration(e, auditDelay))
+	s.due = e.Now().Add(env.Jitter(e, auditDelay))
 	ss.samplings = append(ss.samplings, s)
 	ss.arm(e, 0)
 }

@@ -160,28 +160,23 @@ func (ps *publications) countAudited(e env.Env, pub *publication, m *env.Audited
 	ps.evaluate(e, pub)
 }
 
-// awaitsCopies reports whether pub is for a single object, and must wait for its pointer's copies.
+// awaitsCopies reports whether pub is for a single object, and must wait for the nodes that store
+// extra copies of its pointer, off the paths to the roots. A withdrawal must wait until these nodes
+// have the tombstone, unless this node is leaving and has no time to wait. A publish waits only
+// while no other node has acknowledged it.
 func (ps *publications) awaitsCopies(e env.Env, pub *publication) bool {
-	return pub.single != nil && !ps.copiesSettled(e, pub)
-}
-
-// copiesSettled reports whether pub may complete without waiting for the nodes that store extra
-// copies of its pointer, off the paths to the roots. A withdrawal must wait until these nodes have
-// the tombstone, unless this node is leaving and has no time to wait. A publish waits only while
-// no other node has acknowledged it.
-func (ps *publications) copiesSettled(e env.Env, pub *publication) bool {
-	needsCopies := pub.withdrawn || ps.onlyLocal(pub)
+	needsCopies := pub.single != nil && (pub.withdrawn || ps.onlyLocal(pub))
 	if !needsCopies || pub.settled || pub.leave != nil {
-		return true
+		return false
 	}
 	mine := ps.store.Find(pub.key(pub.objects[0]), ps.self)
-	return mine == nil || ps.placement.Settled(e, mine)
+	return mine != nil && !ps.placement.Settled(e, mine)
 }
 
 // onlyLocal reports whether a caller waits for a single publish that no other node has answered. In
 // a small overlay, a server can be a quorum of its object's roots.
 func (ps *publications) onlyLocal(pub *publication) bool {
-	return pub.single != nil && len(pub.waiters) > 0 &&
+	return len(pub.waiters) > 0 &&
 		!slices.ContainsFunc(pub.roots, func(at rootState) bool { return at.answered && at.id != ps.self })
 }
 

@@ -51,8 +51,8 @@ func (ts *timers) fired(what uint8) {
 	}
 }
 
-// deadline returns the deadline that a caller has asked for, or the default if that is zero.
-func (ts *timers) deadline(e env.Env, asked mono.Time) mono.Time {
+// deadlineOrDefault returns the deadline that a caller has asked for, or the default for zero.
+func deadlineOrDefault(e env.Env, asked mono.Time) mono.Time {
 	if asked == 0 {
 		return e.Now().Add(giveUpTime)
 	}

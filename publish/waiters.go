@@ -9,8 +9,6 @@ import (
 
 // waiters holds the calls that wait for publications, and their deadlines.
 type waiters struct {
-	timers *timers
-
 	byCall map[env.Call]*waiter
 }
 
@@ -35,7 +33,7 @@ func (w *waiter) setTimer(e env.Env) {
 
 // add registers a waiter for call. A zero deadline means giveUpTime from now.
 func (ws *waiters) add(e env.Env, call env.Call, deadline mono.Time) *waiter {
-	w := &waiter{call: call, deadline: ws.timers.deadline(e, deadline)}
+	w := &waiter{call: call, deadline: deadlineOrDefault(e, deadline)}
 	ws.byCall[call] = w
 	w.setTimer(e)
 	return w

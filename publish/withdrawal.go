@@ -53,7 +53,7 @@ func (ps *publications) stopServing(e env.Env, pub *publication) {
 // awaitHolders keeps pub from completing while the segments settle.
 func (ps *publications) awaitHolders(e env.Env, pub *publication, segments []*pointers.Segment) {
 	pub.awaitsRuns = true
-	ps.runWaits.add(e, segments, ps.timers.deadline(e, 0), func(e env.Env) {
+	ps.runWaits.add(e, segments, deadlineOrDefault(e, 0), func(e env.Env) {
 		pub.awaitsRuns = false
 		ps.evaluate(e, pub)
 	})

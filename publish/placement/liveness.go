@@ -79,7 +79,7 @@ func (ss *servers) markDead(e env.Env, dead idspace.ID) {
 	for _, hidden := range ss.store.HidePointers(dead, e.Now()) {
 		e.Emit(&env.Removed{GUID: hidden.GUID(), Server: dead, Why: "server dead"})
 	}
-	if sv := ss.store.Server(wire.ServerRefTo(dead)); sv != nil && sv.ID == dead {
+	if sv := ss.store.FindServer(dead); sv != nil {
 		ss.reportDead(sv)
 	}
 }

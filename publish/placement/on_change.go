@@ -3,7 +3,6 @@ package placement
 import (
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
-	"github.com/tapestry-dolr/tapestry/protocol/wire"
 	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
 
@@ -21,7 +20,7 @@ func (pl *Placer) OnChanged(e env.Env, m *env.Changed) {
 		pl.mover.invalidatePlans() // A near node need not be in the tables.
 	}
 	for _, added := range m.Added {
-		if sv := pl.store.Server(wire.ServerRefTo(added)); sv != nil && sv.ID == added {
+		if sv := pl.store.FindServer(added); sv != nil {
 			pl.servers.markAlive(e, sv, e.Now())
 		}
 		if h := pl.holders.find(added); h != nil && pl.tables.Client {
@@ -111,8 +110,8 @@ func (pl *Placer) onAudited(e env.Env, on path, digits int, r env.Surrounding) {
 // OnVerdict handles the result (env.Verdict) of a liveness probe of a server: it hides or
 // restores the server's pointers.
 func (pl *Placer) OnVerdict(e env.Env, v *env.Verdict) {
-	switch sv := pl.store.Server(wire.ServerRefTo(v.Peer)); {
-	case v.Alive && sv != nil && sv.ID == v.Peer:
+	switch sv := pl.store.FindServer(v.Peer); {
+	case v.Alive && sv != nil:
 		pl.servers.markAlive(e, sv, e.Now())
 	case !v.Alive && v.By.IsZero():
 		pl.servers.markDead(e, v.Peer)

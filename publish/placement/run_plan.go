@@ -56,8 +56,9 @@ func (pn *planner) newRangePlan(kind int) *rangePlan {
 	}
 	for i := range p.routes {
 		r := &p.routes[i]
-		if r.Copy == wire.Copy_COPY_RUN_SPARE {
-			r.keys = r.keys.Minus(p.keysOf(pointers.Destination{Peer: r.Peer, Copy: wire.Copy_COPY_RUN_PATH}))
+		onPath := p.route(pointers.Destination{Peer: r.Peer, Copy: wire.Copy_COPY_RUN_PATH})
+		if r.Copy == wire.Copy_COPY_RUN_SPARE && onPath != nil {
+			r.keys = r.keys.Minus(onPath.keys)
 		}
 	}
 	return p
@@ -126,11 +127,4 @@ func (p *rangePlan) route(to pointers.Destination) *route {
 		}
 	}
 	return nil
-}
-
-func (p *rangePlan) keysOf(to pointers.Destination) keyrange.Range {
-	if r := p.route(to); r != nil {
-		return r.keys
-	}
-	return keyrange.None
 }

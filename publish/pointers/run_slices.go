@@ -198,20 +198,15 @@ func (t *RunTable) idleLoad() (sum load) {
 	return sum
 }
 
-// makeSpace deletes the slices of inactive runs other than keep until fits returns true. It returns
-// the last result of fits.
-func (t *RunTable) makeSpace(keep *Run, fits func() bool) bool {
-	for next := t.idle.Front(); !fits(); {
-		if next == nil {
-			return false
-		}
+// makeSpace deletes the slices of inactive runs other than keep until fits returns true.
+func (t *RunTable) makeSpace(keep *Run, fits func() bool) {
+	for next := t.idle.Front(); !fits() && next != nil; {
 		r := next.Value.(*Run)
 		next = next.Next()
 		if r != keep {
 			t.setSlices(r, nil, r.payer)
 		}
 	}
-	return true
 }
 
 // offerTally accounts for the memory of sources. They have a budget of their own, because a node

@@ -60,8 +60,8 @@ const (
 // The store retains a Server only while it has pointers or branches for that server. For any other
 // id, each call returns a new Server.
 func (s *Store) UpdateServer(id idspace.ID, signed *wire.SignedRecord, node *wire.NodeRecord) *Server {
-	sv := s.servers.at(id)
-	if sv == nil || sv.ID != id {
+	sv := s.FindServer(id)
+	if sv == nil {
 		sv = &Server{ID: id}
 	}
 	if sv.node == nil || node.Newer(sv.node) {
@@ -75,6 +75,14 @@ func (s *Store) UpdateServer(id idspace.ID, signed *wire.SignedRecord, node *wir
 
 // Server returns the Server for ref, or nil if the store has no pointers or branches of it.
 func (s *Store) Server(ref wire.ServerRef) *Server { return s.servers.byRef[ref] }
+
+// FindServer is like Server, but does not return another server whose ID has the same prefix.
+func (s *Store) FindServer(id idspace.ID) *Server {
+	if sv := s.servers.at(id); sv != nil && sv.ID == id {
+		return sv
+	}
+	return nil
+}
 
 // SlowRate reports whether the server issues lease tokens at the slow rate. Once a token has
 // announced the slow rate, SlowRate stays true for the next lease.SlowRatePeriods token indexes,
@@ -147,8 +155,8 @@ func (sv *Server) ReportedDead() bool { return sv.reportedDeadAt != 0 }
 // HidePointers marks a server as dead, changes its live pointers to the Dead state and returns
 // them.
 func (s *Store) HidePointers(server idspace.ID, now mono.Time) []*Pointer {
-	sv := s.servers.at(server)
-	if sv == nil || sv.ID != server || server == s.self {
+	sv := s.FindServer(server)
+	if sv == nil || server == s.self {
 		return nil
 	}
 	sv.hiddenSince = max(now, 1)

@@ -2,7 +2,6 @@ package pointers
 
 import (
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
-	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // Store holds the pointers that are stored at this node. It owns their table, and connects the
@@ -44,12 +43,6 @@ func (s *Store) Runs() []*Run { return s.RunTable.All() }
 
 // NumRuns returns the number of runs.
 func (s *Store) NumRuns() int { return s.RunTable.Len() }
-
-// FindRun returns the run that a header of sv describes, or nil.
-func (s *Store) FindRun(sv *Server, rec *wire.BatchRecord) *Run { return s.RunTable.Find(sv, rec) }
-
-// Unplaced estimates how many objects of seg fewer than acks roots hold; see RunTable.Unplaced.
-func (s *Store) Unplaced(seg *Segment, acks int) int { return s.RunTable.Unplaced(seg, acks) }
 
 // RunChanges returns a counter that increases whenever a change of a run, or of a server's weight,
 // can affect a lookup.
