@@ -79,13 +79,13 @@ func storeAttributes(e env.Env, w *watch, a *wire.BeaconAck) {
 // requested the attributes, it stores them. Otherwise, if their edition (version) has changed, it
 // sends another beacon to request them. A neighbor that always reports a new edition thus causes at
 // most one extra beacon per routine beacon.
-func (m *Monitor) noteAttributes(e env.Env, from idspace.ID, w *watch, a *wire.BeaconAck) {
+func (m *Monitor) noteAttributes(e env.Env, w *watch, a *wire.BeaconAck) {
 	switch {
 	case w.wantsAttributes:
 		w.wantsAttributes = false
 		storeAttributes(e, w, a)
-	case w.edition != a.AttributesEdition && w.seq == 0 && m.use(from) != wire.Use_USE_NONE:
+	case w.edition != a.AttributesEdition && w.seq == 0 && m.use(w.id) != wire.Use_USE_NONE:
 		w.wantsAttributes, w.tries = true, 0
-		m.sendBeacon(e, from, w)
+		m.sendBeacon(e, w)
 	}
 }

@@ -52,6 +52,6 @@ func (m *Monitor) sample(e env.Env, l *links.Link) {
 	}
 	if w := m.watch(l.ID); w.seq == 0 {
 		w.tries = 0
-		m.sendBeacon(e, l.ID, w)
+		m.sendBeacon(e, w)
 	}
 }

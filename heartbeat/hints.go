@@ -61,7 +61,7 @@ func (m *Monitor) probeNow(e env.Env, l *links.Link) {
 		return
 	}
 	w.lastUnscheduled, w.tries = now, 0
-	m.sendBeacon(e, l.ID, w)
+	m.sendBeacon(e, w)
 }
 
 // sampleSize is the number of random neighbors to probe when a mass failure is possible: two

@@ -28,20 +28,20 @@ type indirectProbe struct {
 	deadline  mono.Time    // when the replies are overdue; see awaitHelpers
 }
 
-// probeIndirectly asks some neighbors to probe the unresponsive peer id on this node's behalf. It
-// does so only if correct routing depends on id, and no other node has yet reached id. If another
+// probeIndirectly asks some neighbors to probe w's unresponsive peer on this node's behalf. It does
+// so only if correct routing depends on the peer, and no other node has yet reached it. If another
 // has reported it dead, only a hub could know better.
-func (m *Monitor) probeIndirectly(e env.Env, id idspace.ID, w *watch) {
-	if !m.isEssential(id, w) || w.isReached() {
+func (m *Monitor) probeIndirectly(e env.Env, w *watch) {
+	if !m.isEssential(w) || w.isReached() {
 		return
 	}
 	reportedDead := w.evidence != nil && len(w.evidence.confirmed) > 0
-	hasHub := m.hasHub() && m.hub != id
+	hasHub := m.hasHub() && m.hub != w.id
 	hasHelper := slices.ContainsFunc(w.probes, func(p env.Probe) bool { return !p.Helper.IsZero() })
-	searches := !hasHelper && (hasHub || m.startHubSearch(e, id))
+	searches := !hasHelper && (hasHub || m.startHubSearch(e, w.id))
 	var helpers []idspace.ID
 	if searches || !reportedDead {
-		helpers = m.helpers(id, searches)
+		helpers = m.helpers(w.id, searches)
 	}
 	if hasHub && !slices.Contains(helpers, m.hub) {
 		helpers = append(helpers, m.hub)
@@ -57,22 +57,22 @@ func (m *Monitor) probeIndirectly(e env.Env, id idspace.ID, w *watch) {
 	d := w.ensureEvidence()
 	delete(m.indirectTargets, d.seq)
 	d.indirectProbe = indirectProbe{seq: e.Rand().Uint64() | 1, pending: helpers, searches: searches}
-	m.indirectTargets[d.indirectProbe.seq] = id
+	m.indirectTargets[d.indirectProbe.seq] = w.id
 	for _, h := range helpers {
-		// A helper's way to id is at most as long as the detour through this node.
+		// A helper's way to the peer is at most as long as the detour through this node.
 		rtt, _ := m.links.SmoothedRTT(h)
-		d.deadline = max(d.deadline, e.Now().Add(m.probeTimeout(h)+rtt+m.beaconTimeout(id, w)))
-		e.Send(h, &wire.IndirectProbe{Seq: d.indirectProbe.seq, Target: id[:]})
+		d.deadline = max(d.deadline, e.Now().Add(m.probeTimeout(h)+rtt+m.beaconTimeout(w)))
+		e.Send(h, &wire.IndirectProbe{Seq: d.indirectProbe.seq, Target: w.id[:]})
 	}
 }
 
 // isReached reports whether an indirect probe through a neighbor has found w's peer alive.
 func (w *watch) isReached() bool { return w.evidence != nil && !w.evidence.reachedBy.IsZero() }
 
-// isEssential reports whether routing correctness depends on peer id: it is in the leaf set, is the
-// only node of a slot, or is a candidate for one of these roles.
-func (m *Monitor) isEssential(id idspace.ID, w *watch) bool {
-	if l := m.links.Link(id); l != nil && l.Mine >= wire.Use_USE_SOLE {
+// isEssential reports whether routing correctness depends on w's peer: it is in the leaf set, is
+// the only node of a slot, or is a candidate for one of these roles.
+func (m *Monitor) isEssential(w *watch) bool {
+	if l := m.links.Link(w.id); l != nil && l.Mine >= wire.Use_USE_SOLE {
 		return true
 	}
 	return slices.ContainsFunc(w.probes, func(p env.Probe) bool { return p.Use >= wire.Use_USE_SOLE })
@@ -146,18 +146,18 @@ type overdueProbe struct {
 // maxOverdue is the number of those whose replies are still accepted.
 const maxOverdue = 64
 
-// giveUp stops probing peer id, which has responded to no beacon. It posts Down with the reason
+// giveUp stops probing w's peer, which has responded to no beacon. It posts Down with the reason
 // CutOff if an indirect probe reached the peer, and with the reason Dead otherwise.
-func (m *Monitor) giveUp(e env.Env, id idspace.ID, w *watch) {
+func (m *Monitor) giveUp(e env.Env, w *watch) {
 	if w.isReached() {
 		m.hub = w.evidence.reachedBy
-		m.down(e, id, env.Down{Why: env.CutOff, By: w.evidence.reachedBy})
+		m.down(e, w.id, env.Down{Why: env.CutOff, By: w.evidence.reachedBy})
 		return
 	}
 	if d := w.evidence; d != nil && len(d.pending) > 0 {
-		m.overdue = append(slices.Delete(m.overdue, 0, max(len(m.overdue)+1-maxOverdue, 0)), overdueProbe{d.seq, id})
+		m.overdue = append(slices.Delete(m.overdue, 0, max(len(m.overdue)+1-maxOverdue, 0)), overdueProbe{d.seq, w.id})
 	}
-	m.down(e, id, env.Down{Why: env.Dead})
+	m.down(e, w.id, env.Down{Why: env.Dead})
 }
 
 // OnIndirectAck handles the reply of a neighbor that this node asked to probe an unresponsive peer.
@@ -181,8 +181,8 @@ func (m *Monitor) OnIndirectAck(e env.Env, from idspace.ID, a *wire.IndirectAck)
 	case wire.Finding_FINDING_DEAD:
 		m.confirm(id, from)
 		awaitsHub := slices.Contains(d.pending, m.hub) || (d.searches && len(d.pending) > 0)
-		if !w.isReached() && !awaitsHub && m.mayGiveUp(e, id, w) {
-			m.giveUp(e, id, w)
+		if !w.isReached() && !awaitsHub && m.mayGiveUp(e, w) {
+			m.giveUp(e, w)
 			return
 		}
 	}
@@ -224,7 +224,7 @@ func (m *Monitor) OnIndirectProbe(e env.Env, from idspace.ID, p *wire.IndirectPr
 			d.requesters = append(d.requesters, requester{from, p.Seq})
 			if w.seq == 0 {
 				w.tries = 0
-				m.sendBeacon(e, id, w)
+				m.sendBeacon(e, w)
 			}
 			return
 		}

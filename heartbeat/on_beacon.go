@@ -92,7 +92,7 @@ func (m *Monitor) OnLinkOpened(e env.Env, x *env.LinkOpened) {
 		if c := e.Conn(x.Peer); c.Holds(w.conn) {
 			w.conn = c
 		}
-		w.setTimeout(e, m.beaconTimeout(x.Peer, w))
+		w.setTimeout(e, m.beaconTimeout(w))
 	}
 }
 
@@ -134,28 +134,28 @@ func (m *Monitor) OnBeaconAck(e env.Env, from idspace.ID, a *wire.BeaconAck) {
 	m.links.SetCoord(from, coord)
 	m.links.Observe(coord, distance)
 	e.Emit(&env.Measured{Peer: from, RTT: rtt})
-	m.alive(e, from, w)
+	m.alive(e, w)
 	if a.Refused {
-		m.refused(e, from, w)
+		m.refused(e, w)
 		return
 	}
-	m.answerProbes(e, from, w, env.Verdict{Alive: true, RTT: distance, Coord: coord})
-	m.noteAttributes(e, from, w, a)
+	m.answerProbes(e, w, env.Verdict{Alive: true, RTT: distance, Coord: coord})
+	m.noteAttributes(e, w, a)
 	m.forgetIdle(e, from)
 }
 
 // refused handles a peer's refusal of the link that this node requested.
-func (m *Monitor) refused(e env.Env, id idspace.ID, w *watch) {
-	if l := m.links.Link(id); l != nil {
+func (m *Monitor) refused(e env.Env, w *watch) {
+	if l := m.links.Link(w.id); l != nil {
 		used := l.Mine != wire.Use_USE_NONE
 		l.Mine, l.Asked, l.Suspect = wire.Use_USE_NONE, wire.Use_USE_NONE, false
-		m.useChanged(e, id)
+		m.useChanged(e, w.id)
 		if used {
-			e.Post(&env.Down{Peer: id, Why: env.Unlinked})
+			e.Post(&env.Down{Peer: w.id, Why: env.Unlinked})
 		}
 	}
-	m.answerProbes(e, id, w, env.Verdict{Alive: true, Refused: true})
-	m.forgetIdle(e, id)
+	m.answerProbes(e, w, env.Verdict{Alive: true, Refused: true})
+	m.forgetIdle(e, w.id)
 }
 
 // OnUnlink handles an Unlink message, with which a peer closes the link in both directions.

@@ -27,11 +27,11 @@ func (m *Monitor) OnProbe(e env.Env, p *env.Probe) {
 		w.tries = 0
 	} else if p.Use == wire.Use_USE_NONE {
 		return // a beacon is already in flight, and will produce the result
-	} else if w.tries >= m.seriesLength(p.Peer, w)-1 {
+	} else if w.tries >= m.seriesLength(w)-1 {
 		// This beacon is the last of the series. Helpers that were asked before may have a link by now.
-		m.probeIndirectly(e, p.Peer, w)
+		m.probeIndirectly(e, w)
 	}
-	m.sendBeacon(e, p.Peer, w)
+	m.sendBeacon(e, w)
 }
 
 // makeRoom reports whether a link to peer id fits within the link limit. If necessary, it closes a
@@ -91,7 +91,7 @@ func (m *Monitor) startWatching(e env.Env, id idspace.ID) {
 func (m *Monitor) greet(e env.Env, id idspace.ID) {
 	w := m.watch(id)
 	w.tries, w.sentTTL, w.greeting = 0, 0, true
-	m.sendBeacon(e, id, w)
+	m.sendBeacon(e, w)
 }
 
 // useChanged reports a link's current use to the host, or closes the link if neither side uses it.
@@ -127,7 +127,7 @@ func (m *Monitor) OnHeard(e env.Env, h *env.Heard) {
 		w.measured = e.Now()
 	}
 	if w != nil && len(w.probes) == 0 && !w.greeting {
-		m.alive(e, h.Peer, w)
+		m.alive(e, w)
 		return
 	}
 	m.clearSuspicion(e, h.Peer)
@@ -177,7 +177,7 @@ func (m *Monitor) suspectAndProbe(e env.Env, id idspace.ID) {
 	m.suspect(e, id)
 	if w := m.watch(id); w.seq == 0 {
 		w.tries = 1
-		m.sendBeacon(e, id, w)
+		m.sendBeacon(e, w)
 	}
 }
 
@@ -190,10 +190,10 @@ func (m *Monitor) OnUnreachable(e env.Env, x *env.Unreachable) {
 		return
 	}
 	m.suspect(e, x.Peer)
-	if w.tries < m.seriesLength(x.Peer, w) {
+	if w.tries < m.seriesLength(w) {
 		w.setTimeout(e, m.cfg.ProbeSpacing)
 	} else if !w.awaitHelpers(e) {
-		m.giveUp(e, x.Peer, w)
+		m.giveUp(e, w)
 	}
 }
 

@@ -34,7 +34,7 @@ func (m *Monitor) onRoutine(e env.Env, id idspace.ID) {
 	m.scheduleRoutine(e, id, env.Jitter(e, m.interval(l)))
 	if w.seq == 0 {
 		w.tries = 0
-		m.sendBeacon(e, id, w)
+		m.sendBeacon(e, w)
 	}
 }
 
@@ -55,8 +55,8 @@ func (m *Monitor) interval(l *links.Link) time.Duration {
 	return m.period * 3 / 4
 }
 
-// sendBeacon sends a beacon to peer id, either a first one or a retry, and starts its timeout.
-func (m *Monitor) sendBeacon(e env.Env, id idspace.ID, w *watch) {
+// sendBeacon sends a beacon to w's peer, either a first one or a retry, and starts its timeout.
+func (m *Monitor) sendBeacon(e env.Env, w *watch) {
 	if w.seq == 0 {
 		w.since, w.first, w.more = e.Now(), sentBeacon{}, nil
 	}
@@ -67,23 +67,23 @@ func (m *Monitor) sendBeacon(e env.Env, id idspace.ID, w *watch) {
 	} else {
 		w.more = append(w.more, sentBeacon{w.seq, e.Now()})
 	}
-	w.sentUse, w.sentTTL = m.use(id), ttlPeriods*m.period
+	w.sentUse, w.sentTTL = m.use(w.id), ttlPeriods*m.period
 	b := &wire.Beacon{
 		Seq: w.seq, Use: w.sentUse, TtlS: uint32((w.sentTTL + time.Second - 1) / time.Second),
 		Suspected: w.tries >= firstSuspectedBeacon && len(w.probes) == 0 && !m.cfg.Untold,
 		Client:    m.client && w.sentUse != wire.Use_USE_NONE, AsksAttributes: w.wantsAttributes,
-		DeadRef: m.links.DeadRef(id, e.Now()),
+		DeadRef: m.links.DeadRef(w.id, e.Now()),
 	}
 	if w.tries == 1 {
 		b.Coord = m.links.Coord() // omitted from retries, whose target is probably dead
 	}
 	if w.closed || len(w.probes) > 0 {
-		e.SendDial(id, b, w.dialPriority())
+		e.SendDial(w.id, b, w.dialPriority())
 	} else {
-		e.Send(id, b)
+		e.Send(w.id, b)
 	}
-	w.conn = e.Conn(id)
-	w.setTimeout(e, m.beaconTimeout(id, w)+m.helperTimeout(w))
+	w.conn = e.Conn(w.id)
+	w.setTimeout(e, m.beaconTimeout(w)+m.helperTimeout(w))
 }
 
 // setTimeout sets the time after which the latest beacon counts as unanswered.
@@ -101,12 +101,12 @@ func (m *Monitor) use(id idspace.ID) wire.Use {
 	return wire.Use_USE_NONE
 }
 
-// beaconTimeout returns how long to wait for peer id's response to the latest beacon.
-func (m *Monitor) beaconTimeout(id idspace.ID, w *watch) time.Duration {
-	if _, known := m.links.RTT(id); !known && len(w.probes) > 0 {
+// beaconTimeout returns how long to wait for w's peer to respond to the latest beacon.
+func (m *Monitor) beaconTimeout(w *watch) time.Duration {
+	if _, known := m.links.RTT(w.id); !known && len(w.probes) > 0 {
 		return m.dialTimeout()
 	}
-	return m.links.Stretched(m.beaconSpacing(id, w))
+	return m.links.Stretched(m.beaconSpacing(w))
 }
 
 // maxRetryTimeout limits the timeout of a retried beacon before exponential backoff, and maxSpacing
@@ -117,7 +117,7 @@ const (
 	maxSpacing      = 2 * time.Second
 )
 
-// beaconSpacing returns the timeout of the latest beacon to peer id, before scaling by the local
+// beaconSpacing returns the timeout of the latest beacon to w's peer, before scaling by the local
 // health score.
 //
 // Normally the timeout doubles with each retry, so that a one-second queue on the peer's uplink
@@ -125,15 +125,15 @@ const (
 // is in the leaf set or is the only node of a slot, or another node or state machine is waiting for
 // the result. Even then it doubles for retries beyond seriesLength, such as those to a peer that is
 // still sending other messages.
-func (m *Monitor) beaconSpacing(id idspace.ID, w *watch) time.Duration {
-	timeout := m.probeTimeout(id)
+func (m *Monitor) beaconSpacing(w *watch) time.Duration {
+	timeout := m.probeTimeout(w.id)
 	if w.tries > 1 {
 		timeout = min(timeout, maxRetryTimeout)
 	}
 	awaited := len(w.probes) > 0 || (w.evidence != nil && len(w.evidence.requesters) > 0)
 	doublings := w.tries - 1
-	if l := m.links.Link(id); l == nil || l.Mine >= wire.Use_USE_SOLE || awaited {
-		doublings = w.tries - m.seriesLength(id, w)
+	if l := m.links.Link(w.id); l == nil || l.Mine >= wire.Use_USE_SOLE || awaited {
+		doublings = w.tries - m.seriesLength(w)
 	}
 	return max(timeout, min(timeout<<max(doublings, 0), maxSpacing))
 }
@@ -176,22 +176,22 @@ func (m *Monitor) onBeaconTimeout(e env.Env, id idspace.ID) {
 	if m.awaitTransport(e, w) {
 		return
 	}
-	if m.mayGiveUp(e, id, w) {
+	if m.mayGiveUp(e, w) {
 		if !w.awaitHelpers(e) {
-			m.giveUp(e, id, w)
+			m.giveUp(e, w)
 		}
 		return
 	}
-	if w.tries == m.seriesLength(id, w)-1 {
-		m.probeIndirectly(e, id, w)
+	if w.tries == m.seriesLength(w)-1 {
+		m.probeIndirectly(e, w)
 	}
 	m.retry(e, w)
 }
 
-// mayGiveUp reports whether peer id has left enough beacons unanswered, and nothing suggests that
+// mayGiveUp reports whether w's peer has left enough beacons unanswered, and nothing suggests that
 // the responses are merely delayed.
-func (m *Monitor) mayGiveUp(e env.Env, id idspace.ID, w *watch) bool {
-	return w.tries >= m.seriesLength(id, w) && !m.isLate(e, id, w) && !m.isLagging(e, w)
+func (m *Monitor) mayGiveUp(e env.Env, w *watch) bool {
+	return w.tries >= m.seriesLength(w) && !m.isLate(e, w) && !m.isLagging(e, w)
 }
 
 const (
@@ -206,21 +206,22 @@ const (
 // isLate reports whether a peer that has not responded to beacons is still sending other messages.
 // Such a peer gets more beacons before it is declared dead. Its silence counts only after minProbes
 // beacons, because a slow node's timeout for a single beacon can be longer than lateWindow.
-func (m *Monitor) isLate(e env.Env, id idspace.ID, w *watch) bool {
-	l := m.links.Link(id)
+func (m *Monitor) isLate(e env.Env, w *watch) bool {
+	l := m.links.Link(w.id)
 	if l == nil || len(w.probes) > 0 || w.tries >= maxTries || !w.since.Before(l.Heard) {
 		return false
 	}
 	return e.Now().Sub(l.Heard) < lateWindow || w.sentSince(l.Heard) < minProbes
 }
 
-// seriesLength returns the number of unanswered beacons after which this node gives up on peer id.
+// seriesLength returns the number of unanswered beacons after which this node gives up on w's
+// peer.
 //
 // For a neighbor, it is DeathProbes plus the one beacon that raised the suspicion; reports from
-// other nodes that id is dead reduce it. For a candidate for the routing tables, it is
+// other nodes that it is dead reduce it. For a candidate for the routing tables, it is
 // CandidateProbes, plus one if an indirect probe has reached the candidate.
-func (m *Monitor) seriesLength(id idspace.ID, w *watch) int {
-	if l := m.links.Link(id); l != nil && l.Mutual() != wire.Use_USE_NONE {
+func (m *Monitor) seriesLength(w *watch) int {
+	if l := m.links.Link(w.id); l != nil && l.Mutual() != wire.Use_USE_NONE {
 		return m.shortened(m.cfg.DeathProbes+1, w)
 	}
 	if w.isReached() {
@@ -242,12 +243,12 @@ func (m *Monitor) suspect(e env.Env, id idspace.ID) {
 	e.Post(&env.Suspect{Peer: id})
 }
 
-// alive stops probing peer id, which has responded, and clears any suspicion of it.
-func (m *Monitor) alive(e env.Env, id idspace.ID, w *watch) {
+// alive stops probing w's peer, which has responded, and clears any suspicion of it.
+func (m *Monitor) alive(e env.Env, w *watch) {
 	w.seq, w.tries, w.closed = 0, 0, false
 	m.answerRequesters(e, w, wire.Finding_FINDING_ALIVE)
-	e.StopTimer(beaconTimer(id))
-	m.clearSuspicion(e, id)
+	e.StopTimer(beaconTimer(w.id))
+	m.clearSuspicion(e, w.id)
 }
 
 // clearSuspicion removes a neighbor's suspect mark, if it has one, and posts Up.
@@ -294,7 +295,7 @@ func (m *Monitor) down(e env.Env, id idspace.ID, how env.Down) {
 	}
 	left := w.evidence != nil && w.evidence.left
 	m.answerRequesters(e, w, finding)
-	m.answerProbes(e, id, w, env.Verdict{By: how.By, Left: left})
+	m.answerProbes(e, w, env.Verdict{By: how.By, Left: left})
 	m.forgetIdle(e, id)
 }
 
@@ -306,7 +307,7 @@ func (m *Monitor) isUnproven(l *links.Link, w *watch) bool {
 	if l.Mine != wire.Use_USE_NONE {
 		return false
 	}
-	connectedAndUnprobed := !w.closed && !m.isEssential(l.ID, w)
+	connectedAndUnprobed := !w.closed && !m.isEssential(w)
 	return stillSends(l, w) || connectedAndUnprobed
 }
 
@@ -339,13 +340,13 @@ func (m *Monitor) noteDeath(e env.Env, l *links.Link) {
 	}
 }
 
-// answerProbes posts the probe result v to every state machine that is waiting for peer id.
-func (m *Monitor) answerProbes(e env.Env, id idspace.ID, w *watch, v env.Verdict) {
+// answerProbes posts the probe result v to every state machine that is waiting for w's peer.
+func (m *Monitor) answerProbes(e env.Env, w *watch, v env.Verdict) {
 	probes := w.probes
 	w.probes = nil
 	for _, p := range probes {
 		answer := v
-		answer.Peer, answer.For = id, p.For
+		answer.Peer, answer.For = w.id, p.For
 		if p.Use == wire.Use_USE_NONE {
 			answer.Refused = false
 		}

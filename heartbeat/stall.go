@@ -99,7 +99,7 @@ func (m *Monitor) reprobe(e env.Env, selected func(*links.Link) bool) {
 		w := m.watch(l.ID)
 		if w.seq != 0 {
 			w.tries = 0
-			m.sendBeacon(e, l.ID, w)
+			m.sendBeacon(e, w)
 		}
 		if selected(l) {
 			w.sentTTL = 0 // force a beacon: the backpointer may have expired

@@ -36,7 +36,7 @@ func (m *Monitor) awaitTransport(e env.Env, w *watch) bool {
 	if !c.Holds(w.conn) {
 		return false
 	}
-	timeout := m.beaconTimeout(w.id, w)
+	timeout := m.beaconTimeout(w)
 	switch {
 	case w.conn.State == env.Queued:
 	case c.Packets > w.conn.Packets && e.Now().Sub(w.since) < maxSlowSeries:
@@ -54,11 +54,11 @@ func (m *Monitor) awaitTransport(e env.Env, w *watch) bool {
 // lost with the peer's stream, and because it tells the peer that it is suspected.
 func (m *Monitor) retry(e env.Env, w *watch) {
 	c := e.Conn(w.id)
-	if !c.Holds(w.conn) || (c.State == env.Open && w.tries == m.seriesLength(w.id, w)-1) {
-		m.sendBeacon(e, w.id, w)
+	if !c.Holds(w.conn) || (c.State == env.Open && w.tries == m.seriesLength(w)-1) {
+		m.sendBeacon(e, w)
 		return
 	}
 	w.tries++
 	w.more = append(w.more, sentBeacon{w.seq, e.Now()})
-	w.setTimeout(e, m.beaconTimeout(w.id, w)+m.helperTimeout(w))
+	w.setTimeout(e, m.beaconTimeout(w)+m.helperTimeout(w))
 }

@@ -1,6 +1,7 @@
 package heartbeat
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/neighbormap/links"
@@ -28,8 +29,7 @@ type failures struct {
 
 func (f *failures) add(now mono.Time) {
 	if len(f.at) == maxFailures {
-		copy(f.at, f.at[1:])
-		f.at = f.at[:maxFailures-1]
+		f.at = slices.Delete(f.at, 0, 1)
 	}
 	f.at = append(f.at, now)
 }
