@@ -88,6 +88,9 @@ func (t *Tables) Course(key idspace.ID) Hop {
 // be cached while the counter is unchanged.
 func (t *Tables) Turns() uint64 { return t.Map.Turns() + t.Leaves.Turns() }
 
+// Has reports whether id is in the neighbor map or the leaf set.
+func (t *Tables) Has(id idspace.ID) bool { return t.Map.Has(id) || t.Leaves.Has(id) }
+
 // cursor iterates over the slots of a neighbor map in order of surrogate distance to a key.
 type cursor struct {
 	level  int

@@ -57,8 +57,6 @@ func (n *Node) reached() int {
 	return count
 }
 
-func (n *Node) inTables(id idspace.ID) bool { return n.tables.Map.Has(id) || n.tables.Leaves.Has(id) }
-
 // notePause records a pause of the process since the last step.
 func (n *Node) notePause() {
 	now := n.now()
@@ -97,7 +95,7 @@ func (n *Node) noteLocal(now mono.Time, l env.Local) {
 		if n.tables.Client {
 			n.absence.OnClient(now)
 		} else {
-			n.absence.OnJoined(now, func(id idspace.ID) bool { return n.inTables(id) || !n.membership.Reaches(id).IsZero() })
+			n.absence.OnJoined(now, func(id idspace.ID) bool { return n.tables.Has(id) || !n.membership.Reaches(id).IsZero() })
 		}
 	case *env.Use:
 		if link := n.links.Link(l.Peer); link != nil && link.Mine == wire.Use_USE_NONE && l.Use != wire.Use_USE_NONE {
@@ -129,7 +127,7 @@ func (n *Node) noteRelayed(now mono.Time) {
 }
 
 func (n *Node) noteDown(now mono.Time, d *env.Down) {
-	if !n.inTables(d.Peer) || n.tables.Client || !n.Active() { // A client's routers hold no data on its behalf.
+	if !n.tables.Has(d.Peer) || n.tables.Client || !n.Active() { // A client's routers hold no data on its behalf.
 		return
 	}
 	heard := now

@@ -3,6 +3,7 @@ package node
 import (
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
@@ -55,22 +56,22 @@ func (n *Node) Status(now mono.Time) Status {
 	}
 	for _, l := range n.links.All() {
 		if l.Mutual() != wire.Use_USE_NONE { // skip links that neither side uses yet, such as pending probes
-			s.Neighbors = append(s.Neighbors, n.neighbor(l.ID, l.Mine, l.Theirs))
+			s.Neighbors = append(s.Neighbors, n.neighbor(l))
 		}
 	}
 	s.Links = len(s.Neighbors)
 	return s
 }
 
-func (n *Node) neighbor(id idspace.ID, mine, theirs wire.Use) Neighbor {
-	rtt, _ := n.links.RTT(id)
+func (n *Node) neighbor(l *links.Link) Neighbor {
+	rtt, _ := l.RTT()
 	nb := Neighbor{
-		ID: id, Mine: mine, Theirs: theirs, Level: -1,
-		Leaf: n.tables.Leaves.Has(id), Suspect: n.links.Suspect(id), Client: n.links.IsClient(id), RTT: rtt,
+		ID: l.ID, Mine: l.Mine, Theirs: l.Theirs, Level: -1,
+		Leaf: n.tables.Leaves.Has(l.ID), Suspect: l.Suspect, Client: l.Client, RTT: rtt,
 	}
-	if n.tables.Map.Has(id) {
-		nb.Level = n.cfg.Space.CommonPrefix(n.cfg.Self, id)
-		_, nb.Primary = n.tables.Map.Primary(id)
+	if n.tables.Map.Has(l.ID) {
+		nb.Level = n.cfg.Space.CommonPrefix(n.cfg.Self, l.ID)
+		_, nb.Primary = n.tables.Map.Primary(l.ID)
 	}
 	return nb
 }
