@@ -135,7 +135,7 @@ func (m *Member) onRouterProbed(e env.Env, v *env.Verdict, use wire.Use, outdate
 		} else if m.tables.Map.Has(v.Peer) && m.tables.Map.Len() == routers {
 			// The routers may not know each other. The new one may have restarted, and lack the last row.
 			delete(m.exchanger.digests, v.Peer)
-			m.exchanger.sendRow(e, v.Peer, rowToSend{})
+			m.exchanger.sendRow(e, v.Peer, 0, stepReply)
 		}
 	case m.routers.accepts(v.RTT):
 		m.candidates.probe(e, v.Peer, wire.Use_USE_SOLE)

@@ -41,10 +41,10 @@ const stableAfter = 20 * time.Second
 
 // stretch returns the interval until the next table exchange. The interval starts at period and
 // grows the longer the table stays unchanged, or the more exchanges go unanswered. It is at most
-// maxFactor times period.
-func (u *exchangeState) stretch(unchangedFor, period time.Duration, maxFactor int) time.Duration {
+// MaxStretch times period.
+func (u *exchangeState) stretch(unchangedFor, period time.Duration) time.Duration {
 	quiet := period + time.Duration(float64(period)*float64(unchangedFor)/float64(stableAfter))
-	return min(max(quiet, period*time.Duration(1+u.unanswered)), period*time.Duration(maxFactor))
+	return min(max(quiet, period*time.Duration(1+u.unanswered)), period*MaxStretch)
 }
 
 // digestPair records which version of each other's list this node and one peer have.
@@ -91,13 +91,6 @@ const (
 // coordinates.
 type listContent struct{ refs, coords []byte }
 
-// outgoingList describes a list about to be sent: its receiver, its kind and the exchange step.
-type outgoingList struct {
-	to   idspace.ID
-	list listKind
-	step exchangeStep
-}
-
 // fullListOdds sets how often this node requests a peer's full list although it already has the
 // list: in one of every fullListOdds table exchanges, on average. Nodes that were of no use when
 // the list first arrived may be useful now. A collision of digests therefore only delays an update.
@@ -105,13 +98,13 @@ const fullListOdds = 16
 
 // abridge saves bandwidth by emptying the node list l if the receiver already has it. It returns
 // the values for the message's Digest and Have fields.
-func (x *exchanger) abridge(e env.Env, d outgoingList, l *listContent) (digest, have uint32) {
+func (x *exchanger) abridge(e env.Env, to idspace.ID, list listKind, step exchangeStep, l *listContent) (digest, have uint32) {
 	digest = wire.Digest(l.refs)
-	s := x.digestsWith(d.to, d.list)
+	s := x.digestsWith(to, list)
 	if s == nil {
 		return digest, 0
 	}
-	if s.losses == x.neighbors.losses[d.list] && (d.step == stepReply || e.Rand().IntN(fullListOdds) > 0) {
+	if s.losses == x.neighbors.losses[list] && (step == stepReply || e.Rand().IntN(fullListOdds) > 0) {
 		have = s.theirs
 	}
 	brief := s.mine == digest
@@ -119,8 +112,8 @@ func (x *exchanger) abridge(e env.Env, d outgoingList, l *listContent) (digest, 
 		*l = listContent{}
 	}
 	s.mine = digest
-	if d.step == stepRequest {
-		x.exchanges[d.list].digestOnly = brief
+	if step == stepRequest {
+		x.exchanges[list].digestOnly = brief
 	}
 	return digest, have
 }

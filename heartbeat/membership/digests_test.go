@@ -178,7 +178,7 @@ func TestExchangeIntervalStretch(t *testing.T) {
 		{0, 1, 2 * period}, {0, 2, 3 * period}, {0, 3, 3 * period}, {stableAfter, 1, 2 * period},
 	} {
 		u := exchangeState{unanswered: tc.missed}
-		if got := u.stretch(tc.quiet, period, 3); got != tc.want {
+		if got := u.stretch(tc.quiet, period); got != tc.want {
 			t.Errorf("after %v without changes and %d unanswered: %v, want %v", tc.quiet, tc.missed, got, tc.want)
 		}
 	}

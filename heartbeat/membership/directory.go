@@ -2,6 +2,7 @@ package membership
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/neighbormap/links"
@@ -109,8 +110,7 @@ func (b *directory) evictOldest() {
 			continue
 		}
 		b.byID.Delete(p.id)
-		copy(b.order[i:], b.order[i+1:])
-		b.order = b.order[:len(b.order)-1]
+		b.order = slices.Delete(b.order, i, i+1)
 		return
 	}
 }
@@ -170,12 +170,20 @@ func (b *directory) backOff(e env.Env, id idspace.ID, use wire.Use, mean time.Du
 	}
 }
 
-// ref returns the short reference to node id, with generation 0 if the node is unknown.
-func (b *directory) ref(id idspace.ID) wire.Ref {
+// generation returns the generation of the cached record of id, or 0 if the node is unknown.
+func (b *directory) generation(id idspace.ID) uint64 {
 	if p := b.find(id); p != nil {
-		return wire.RefTo(id, p.stamp.Generation)
+		return p.stamp.Generation
 	}
-	return wire.RefTo(id, 0)
+	return 0
+}
+
+// appendRefs appends the short references of the given nodes to packed.
+func (b *directory) appendRefs(packed []byte, ids ...idspace.ID) []byte {
+	for _, id := range ids {
+		packed = wire.AppendRef(packed, wire.RefTo(id, b.generation(id)))
+	}
+	return packed
 }
 
 // unknownRTT is the RTT assumed for an unmeasured node. Because it is the maximum, such a node can

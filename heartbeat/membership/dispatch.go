@@ -149,8 +149,9 @@ func (m *Member) OnInserting(e env.Env, x *env.Inserting) { m.inserter.onInserti
 // OnSpread handles the end of a multicast with which this node announced a joiner.
 func (m *Member) OnSpread(e env.Env, x *env.Inserted) { m.inserter.onSpread(e, x) }
 
-// OnUnpinned removes a joiner's pin from the neighbor map.
-func (m *Member) OnUnpinned(u *env.Unpinned) { m.inserter.onUnpinned(u) }
+// OnUnpinned removes a joiner's pin from the neighbor map. While pinned, the joiner is reported to
+// other nodes that join at the same time.
+func (m *Member) OnUnpinned(u *env.Unpinned) { m.tables.Map.Unpin(u.Node) }
 
 // OnWithdrawn continues a graceful leave once this node's objects are withdrawn.
 func (m *Member) OnWithdrawn(e env.Env) { m.departure.onWithdrawn(e) }

@@ -38,12 +38,7 @@ type exchanger struct {
 // return (Bamboo's push-pull).
 func (x *exchanger) exchangeLeaves(e env.Env) {
 	x.schedule(e, timerLeaf, x.cfg.LeafPeriod)
-	ids := x.tables.Leaves.All()
-	leaves := make([]neighbormap.Neighbor, len(ids))
-	for i, id := range ids {
-		leaves[i] = neighbormap.Neighbor{ID: id, Suspect: x.tables.Leaves.Suspected(id)}
-	}
-	if to, ok := x.leafPartner(e, leaves); ok {
+	if to, ok := x.leafPartner(e); ok {
 		x.beginExchange(leafList, to)
 		x.sendLeaves(e, to, stepRequest)
 	}
@@ -51,7 +46,7 @@ func (x *exchanger) exchangeLeaves(e env.Env) {
 
 func (x *exchanger) sendLeaves(e env.Env, to idspace.ID, why exchangeStep) {
 	l := listContent{refs: x.neighbors.leafRefs()} // no coordinates: leaf set membership does not depend on RTT
-	digest, have := x.abridge(e, outgoingList{to, leafList, why}, &l)
+	digest, have := x.abridge(e, to, leafList, why, &l)
 	up, down := x.spanClaim()
 	e.Send(to, &wire.LeafSet{
 		Refs: l.refs, Coords: l.coords, WantReply: why == stepRequest, Up: up, Down: down,
@@ -73,7 +68,7 @@ func (x *exchanger) exchangeRow(e env.Env) {
 	if to, ok := randomOf(e, row); ok {
 		level := x.tables.Space.CommonPrefix(x.tables.Self, to)
 		x.beginExchange(rowList, to)
-		x.sendRow(e, to, rowToSend{level: level, ask: true})
+		x.sendRow(e, to, level, stepRequest)
 	}
 }
 
@@ -81,7 +76,7 @@ func (x *exchanger) exchangeRow(e env.Env) {
 func (x *exchanger) requestRows(e env.Env) {
 	for level := range x.tables.Map.Levels() {
 		if to, ok := randomOf(e, x.tables.Map.Row(level)); ok {
-			x.sendRow(e, to, rowToSend{level: level, ask: true})
+			x.sendRow(e, to, level, stepRequest)
 		}
 	}
 }
@@ -95,7 +90,7 @@ func (x *exchanger) exchangeInSite(e env.Env) {
 	}
 	local := slices.DeleteFunc(x.tables.Map.All(), func(n neighbormap.Neighbor) bool { return !x.sharesSite(n.ID) })
 	if to, ok := randomOf(e, local); ok {
-		x.sendRow(e, to, rowToSend{ask: true})
+		x.sendRow(e, to, 0, stepRequest)
 	}
 }
 
@@ -122,50 +117,41 @@ func (x *exchanger) preferKnownRows(e env.Env, row []neighbormap.Neighbor) []nei
 	return known
 }
 
-// rowToSend specifies the level of the row to send, and whether to request the receiver's row.
-type rowToSend struct {
-	level int
-	ask   bool
-}
-
-func (x *exchanger) sendRow(e env.Env, to idspace.ID, r rowToSend) {
-	row := x.tables.Map.Row(r.level)
+func (x *exchanger) sendRow(e env.Env, to idspace.ID, level int, step exchangeStep) {
+	row := x.tables.Map.Row(level)
 	if x.tables.Client { // It has no leaf set, and its routers may be in any row.
 		row = x.tables.Map.All()
 	}
-	unbiased := x.sampler.unbiased(e, r.level)
+	unbiased := x.sampler.unbiased(e, level)
 	maxRefs := min(len(row)+len(unbiased), wire.MaxRefs)
 	l := listContent{refs: make([]byte, 0, maxRefs*wire.RefSize)}
 	withCoords := x.neighbors.mapIsStable(e) || x.sharesSite(to)
 	if withCoords {
 		l.coords = make([]byte, 0, maxRefs*wire.CoordSize)
 	}
-	for _, n := range row[:min(len(row), wire.MaxRefs)] {
-		if n.ID != to {
-			l.refs = wire.AppendRef(l.refs, x.known.ref(n.ID))
-			if withCoords {
-				l.coords = x.candidates.appendCoord(l.coords, n.ID)
-			}
+	add := func(id idspace.ID) {
+		if id == to {
+			return
+		}
+		l.refs = x.known.appendRefs(l.refs, id)
+		if withCoords {
+			l.coords = x.candidates.appendCoord(l.coords, id)
 		}
 	}
-	d := outgoingList{to: to, list: rowList}
-	if r.ask {
-		d.step = stepRequest
+	for _, n := range row[:min(len(row), wire.MaxRefs)] {
+		add(n.ID)
 	}
 	for _, id := range unbiased {
-		if wire.CountRefs(l.refs) < wire.MaxRefs && id != to && !slices.ContainsFunc(row, func(n neighbormap.Neighbor) bool { return n.ID == id }) {
-			l.refs = wire.AppendRef(l.refs, x.known.ref(id))
-			if withCoords {
-				l.coords = x.candidates.appendCoord(l.coords, id)
-			}
+		if wire.CountRefs(l.refs) < wire.MaxRefs && !slices.ContainsFunc(row, func(n neighbormap.Neighbor) bool { return n.ID == id }) {
+			add(id)
 		}
 	}
 	digest, have := uint32(0), uint32(0)
-	if r.level == x.tables.Space.CommonPrefix(x.tables.Self, to) {
-		digest, have = x.abridge(e, d, &l)
+	if level == x.tables.Space.CommonPrefix(x.tables.Self, to) {
+		digest, have = x.abridge(e, to, rowList, step, &l)
 	}
 	e.Send(to, &wire.Row{
-		Level: uint32(r.level), Refs: l.refs, Coords: l.coords, WantReply: r.ask,
+		Level: uint32(level), Refs: l.refs, Coords: l.coords, WantReply: step == stepRequest,
 		Digest: digest, Have: have, DeadRefs: x.links.Hints(to, e.Now()),
 	})
 }
@@ -197,11 +183,11 @@ func (x *exchanger) schedule(e env.Env, what uint8, period time.Duration) {
 	case age < EagerFor:
 		period = min(max(age/ageDivisor, soonest), period)
 	case what == timerLeaf:
-		period = x.exchanges[leafList].stretch(x.neighbors.unchangedFor(leafList, e.Now()), period, MaxStretch)
+		period = x.exchanges[leafList].stretch(x.neighbors.unchangedFor(leafList, e.Now()), period)
 	case age > mapBuildTime:
-		period = x.exchanges[rowList].stretch(x.neighbors.unchangedFor(rowList, e.Now()), 2*period, MaxStretch)
+		period = x.exchanges[rowList].stretch(x.neighbors.unchangedFor(rowList, e.Now()), 2*period)
 	default:
-		period = x.exchanges[rowList].stretch(x.neighbors.unchangedFor(rowList, e.Now()), period, MaxStretch)
+		period = x.exchanges[rowList].stretch(x.neighbors.unchangedFor(rowList, e.Now()), period)
 	}
 	e.SetTimer(timerKey(what), env.Jitter(e, period))
 }
@@ -241,7 +227,7 @@ func (x *exchanger) onRow(e env.Env, from idspace.ID, r *wire.Row) {
 	}
 	requested := r.WantReply && int(r.Level) < x.tables.Space.Digits()
 	if x.tables.Phase != surrogate.Idle && (requested || lacking) {
-		x.sendRow(e, from, rowToSend{level: int(r.Level)})
+		x.sendRow(e, from, int(r.Level), stepReply)
 	}
 }
 
@@ -276,7 +262,7 @@ func (x *exchanger) handleRefs(e env.Env, from idspace.ID, packed, coords []byte
 			unknown = wire.AppendRef(unknown, r) // the generations differ, so one record is out of date
 		case x.neighbors.want(p.id) != wire.Use_USE_NONE:
 			x.candidates.consider(e, p.id)
-		case !x.tables.Map.Has(p.id) && !x.tables.Leaves.Has(p.id):
+		case !x.tables.Has(p.id):
 			redundant = append(redundant, p)
 		}
 	}
@@ -298,7 +284,7 @@ func (x *exchanger) refill(e env.Env, gone idspace.ID) {
 	x.lastRefill = e.Now()
 	level := x.tables.Space.CommonPrefix(x.tables.Self, gone)
 	if to, ok := randomOf(e, x.tables.Map.Row(level)); ok {
-		x.sendRow(e, to, rowToSend{level: level, ask: true})
+		x.sendRow(e, to, level, stepRequest)
 	}
 }
 
@@ -306,6 +292,6 @@ func (x *exchanger) refill(e env.Env, gone idspace.ID) {
 // requests two lists: the first row of the member's neighbor map, whose nodes are close to the
 // member, and the member's leaf set, which is nonempty even in a very small overlay.
 func (x *exchanger) requestCandidates(e env.Env, to idspace.ID) {
-	x.sendRow(e, to, rowToSend{ask: true})
+	x.sendRow(e, to, 0, stepRequest)
 	x.sendLeaves(e, to, stepRequest)
 }

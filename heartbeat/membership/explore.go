@@ -38,7 +38,7 @@ func (x *explorer) exploreKnown(e env.Env) {
 		return
 	}
 	x.explore(e, slices.DeleteFunc(slices.Clone(x.known.order), func(p *knownNode) bool {
-		return p.id == x.tables.Self || x.neighbors.has(p.id)
+		return p.id == x.tables.Self || x.tables.Has(p.id)
 	}))
 }
 

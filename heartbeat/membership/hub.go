@@ -83,7 +83,7 @@ func (q *probeQueue) updateHub(e env.Env) {
 func (q *probeQueue) hubRef(e env.Env) []byte {
 	q.updateHub(e)
 	if hub := q.neighbors.hub; hub.proven {
-		return wire.AppendRef(nil, q.known.ref(hub.id))
+		return q.known.appendRefs(nil, hub.id)
 	}
 	return nil
 }
@@ -113,7 +113,7 @@ func (q *probeQueue) onHubNamed(e env.Env, from idspace.ID, packed []byte) {
 			return
 		}
 		q.neighbors.hub = hubState{id: p.id, until: e.Now().Add(hubTrial)}
-		if q.neighbors.has(p.id) {
+		if q.tables.Has(p.id) {
 			q.onHubLinked(e)
 		} else {
 			q.probe(e, p.id, wire.Use_USE_SOLE)

@@ -246,7 +246,7 @@ func (in *inserter) needsJoiner(id idspace.ID) bool {
 	if id == in.tables.Self || in.tables.Phase.IsLeaving() {
 		return false
 	}
-	return in.neighbors.has(id) || in.neighbors.want(id) >= wire.Use_USE_SOLE
+	return in.tables.Has(id) || in.neighbors.want(id) >= wire.Use_USE_SOLE
 }
 
 // closerThanSurrogate reports whether this node's ID shares a longer prefix with the joining node's
@@ -278,7 +278,7 @@ func (in *inserter) addJoiner(e env.Env, id idspace.ID, x *env.Inserting) {
 	case i.stage == partDone:
 		in.finishPart(e, id, joinerKnown)
 	case i.stage == handingOver:
-	case in.neighbors.has(id):
+	case in.tables.Has(id):
 		if in.known.find(id).inserted == i.generation { // retried join: a probe re-announces the link
 			e.Post(&env.Probe{Peer: id, For: env.Heartbeat})
 		}
@@ -320,7 +320,7 @@ func (in *inserter) continueInsertion(e env.Env, v *env.Verdict) {
 // one extra hop.
 func (in *inserter) handOver(e env.Env, id idspace.ID, i *insertion) {
 	switch {
-	case in.neighbors.has(id):
+	case in.tables.Has(id):
 		i.stage = handingOver
 		e.Post(&env.HandOver{To: id, Generation: i.generation})
 	case in.tables.Map.FillsHole(id) && in.neighbors.wouldBeWrongRoot(id):
@@ -390,10 +390,6 @@ func (in *inserter) onHandedOver(e env.Env, id idspace.ID) {
 		in.finishPart(e, id, joinerKnown)
 	}
 }
-
-// onUnpinned removes a joining node's pin from the neighbor map. While pinned, the node is reported
-// to other nodes that join at the same time.
-func (in *inserter) onUnpinned(u *env.Unpinned) { in.tables.Map.Unpin(u.Node) }
 
 // insertionTimeout deletes the insertion state of the joining node id when its TTL expires. If a
 // probe, pointer transfer or multicast is still in progress, it renews the TTL instead; each of

@@ -98,7 +98,7 @@ func (d *departure) replacements(to idspace.ID) []byte {
 	for ; level < d.tables.Map.Levels(); level++ {
 		for _, n := range d.tables.Map.Row(level) {
 			if named < maxReplacements && !d.tables.Leaves.Has(n.ID) {
-				refs = wire.AppendRef(refs, d.known.ref(n.ID))
+				refs = d.known.appendRefs(refs, n.ID)
 				named++
 			}
 		}

@@ -37,7 +37,7 @@ func (m *Member) applyProbeResult(e env.Env, v *env.Verdict, use wire.Use) {
 		m.joiner.onSeedProbed(v)
 		return
 	}
-	if outdated && v.Alive && !m.neighbors.has(v.Peer) { // The peer has closed the link since.
+	if outdated && v.Alive && !m.tables.Has(v.Peer) { // The peer has closed the link since.
 		e.Post(&env.Use{Peer: v.Peer})
 		m.candidates.consider(e, v.Peer)
 		return

@@ -183,10 +183,7 @@ func (m *Member) buildTables() {
 		tables: m.tables, links: m.links, known: m.known,
 		unreachable: m.unreachable, routers: m.routers, noProximity: m.cfg.NoProximity,
 	}
-	m.sampler = &peerSampler{
-		disabled: m.cfg.NoSampledPeers, tables: m.tables, links: m.links,
-		known: m.known, neighbors: m.neighbors,
-	}
+	m.sampler = &peerSampler{disabled: m.cfg.NoSampledPeers, tables: m.tables, links: m.links, known: m.known}
 	m.incoming = &incomingLinks{tables: m.tables}
 	m.candidates = &probeQueue{
 		limit: m.cfg.Probes, tables: m.tables, links: m.links, known: m.known, neighbors: m.neighbors,

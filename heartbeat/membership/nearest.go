@@ -121,7 +121,7 @@ func (m *Member) Doubts(e env.Env, root, key idspace.ID) bool {
 		return false
 	}
 	for _, id := range m.Nearest(key, 1) {
-		if id != root && m.tables.Space.Closer(id, root, key) && (m.neighbors.has(id) || e.Now().Sub(m.known.find(id).lastReported) < deadRetryDelay) {
+		if id != root && m.tables.Space.Closer(id, root, key) && (m.tables.Has(id) || e.Now().Sub(m.known.find(id).lastReported) < deadRetryDelay) {
 			return true
 		}
 	}

@@ -100,14 +100,14 @@ func (e *partEnv) newNeighborTables() *neighborTables {
 }
 
 func (e *partEnv) newPeerSampler() *peerSampler {
-	return &peerSampler{tables: e.tables, links: e.links, known: e.known, neighbors: e.newNeighborTables()}
+	return &peerSampler{tables: e.tables, links: e.links, known: e.known}
 }
 
 func (e *partEnv) newProbeQueue(limit int) *probeQueue {
-	s := e.newPeerSampler()
+	n := e.newNeighborTables()
 	return &probeQueue{
-		limit: limit, tables: e.tables, links: e.links, known: e.known, neighbors: s.neighbors,
-		unreachable: s.neighbors.unreachable, sampler: s, incoming: &incomingLinks{tables: e.tables},
+		limit: limit, tables: e.tables, links: e.links, known: e.known, neighbors: n,
+		unreachable: n.unreachable, sampler: e.newPeerSampler(), incoming: &incomingLinks{tables: e.tables},
 		probing: map[idspace.ID]wire.Use{},
 	}
 }

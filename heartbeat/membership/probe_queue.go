@@ -346,7 +346,7 @@ func (q *probeQueue) onNamed(e env.Env, n *env.HoleCandidate) {
 	switch {
 	case err != nil:
 		e.Emit(&env.Dropped{Why: "node record: " + err.Error()})
-	case q.neighbors.has(id):
+	case q.tables.Has(id):
 		e.Post(&env.HoleCandidateResult{Peer: id, Alive: true})
 	case q.known.foundDeadRecently(e, id) || q.tables.Phase != surrogate.Active:
 		e.Post(&env.HoleCandidateResult{Peer: id})

@@ -77,7 +77,7 @@ func (x *exchanger) askRow(e env.Env, gone idspace.ID) {
 	level := x.tables.Space.CommonPrefix(x.tables.Self, gone)
 	for _, n := range x.tables.Map.Row(level) {
 		if _, first := x.tables.Map.Primary(n.ID); first {
-			x.sendRow(e, n.ID, rowToSend{level: level, ask: true})
+			x.sendRow(e, n.ID, level, stepRequest)
 		}
 	}
 }

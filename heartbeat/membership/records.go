@@ -31,7 +31,7 @@ func (q *probeQueue) note(e env.Env, record *wire.SignedRecord) (idspace.ID, err
 	if q.neighbors.isReported(id) && q.known.renewals != before {
 		e.Emit(&env.NeighborChanged{Peer: id, State: env.NeighborRenewed})
 		switch {
-		case !q.neighbors.has(id):
+		case !q.tables.Has(id):
 		case q.known.find(id).client: // Its Leave was lost. As this node's client, it would never time out.
 			e.Post(&env.Down{Peer: id, Why: env.Unlinked})
 		default:

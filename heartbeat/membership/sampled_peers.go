@@ -45,11 +45,10 @@ func (d *sampledPeers) at(s slotAt) *knownNode {
 //
 // Invariant: a directory entry is marked as sampled exactly if it is in slots.
 type peerSampler struct {
-	disabled  bool // Config.NoSampledPeers
-	tables    *surrogate.Tables
-	links     *links.Table
-	known     *directory
-	neighbors *neighborTables
+	disabled bool // Config.NoSampledPeers
+	tables   *surrogate.Tables
+	links    *links.Table
+	known    *directory
 
 	slots               sampledPeers
 	secret              uint64        // random hash key for sampleRank; 0 until needed
@@ -167,7 +166,7 @@ func (s *peerSampler) recheckInterval(e env.Env) time.Duration {
 // timeSinceSeen returns the time since sampled peer p last responded. It is zero for a neighbor,
 // because heartbeat monitors neighbors continuously.
 func (s *peerSampler) timeSinceSeen(e env.Env, p *knownNode) time.Duration {
-	if s.neighbors.has(p.id) {
+	if s.tables.Has(p.id) {
 		p.lastSeen = e.Now()
 	}
 	return e.Now().Sub(p.lastSeen)

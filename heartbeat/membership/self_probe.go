@@ -201,7 +201,7 @@ func (p *partitionHealer) countNonNeighbors(records []*wire.SignedRecord) (count
 }
 
 func (p *partitionHealer) knows(id idspace.ID) bool {
-	return id == p.tables.Self || p.tables.Leaves.Has(id) || p.tables.Map.Has(id)
+	return id == p.tables.Self || p.tables.Has(id)
 }
 
 // OnLost is called when a self-probe could not be sent. It does nothing, because the timer starts

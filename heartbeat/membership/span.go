@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/leafset"
-	"github.com/tapestry-dolr/tapestry/neighbormap"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
@@ -44,7 +43,7 @@ func (x *exchanger) handleSpanClaim(e env.Env, from idspace.ID, msg *wire.LeafSe
 	}
 	c := &leafset.Claim{Of: from, Up: from, Down: from, Named: x.known.resolveRefs(e, refs)}
 	c.Reach(int(msg.Up-1), int(msg.Down-1), x.tables.Self)
-	c.Named = slices.DeleteFunc(c.Named, func(id idspace.ID) bool { return !x.neighbors.has(id) && x.known.foundDeadRecently(e, id) })
+	c.Named = slices.DeleteFunc(c.Named, func(id idspace.ID) bool { return !x.tables.Has(id) && x.known.foundDeadRecently(e, id) })
 	x.unreachable.expire(e)
 	c.Named = append(c.Named, x.tables.Away...) // these are alive, even if the sender omits them
 	x.tables.Leaves.Vouch(c)
@@ -64,7 +63,7 @@ func (x *exchanger) probeOmitted(e env.Env, c *leafset.Claim) {
 	var refs []byte
 	for _, id := range x.tables.Leaves.All() {
 		if !x.tables.Leaves.Suspected(id) && c.Denies(id) {
-			refs = wire.AppendRef(refs, x.known.ref(id))
+			refs = x.known.appendRefs(refs, id)
 		}
 	}
 	if len(refs) > 0 {
@@ -76,11 +75,15 @@ func (x *exchanger) probeOmitted(e env.Env, c *leafset.Claim) {
 // choice differs while the covered span (the arc in which this node knows every node) ends before
 // the end of the leaf set. Every second exchange then goes to the last node in the span, whose
 // reply can extend the span.
-func (x *exchanger) leafPartner(e env.Env, leaves []neighbormap.Neighbor) (idspace.ID, bool) {
+func (x *exchanger) leafPartner(e env.Env) (idspace.ID, bool) {
 	l, last := x.tables.Leaves, &x.exchanges[leafList]
 	last.withEdge = !last.withEdge && !l.Complete() && !l.Suspected(l.Edge())
 	if last.withEdge {
 		return l.Edge(), true
 	}
-	return randomOf(e, leaves)
+	alive := slices.DeleteFunc(l.All(), l.Suspected)
+	if len(alive) == 0 {
+		return idspace.ID{}, false
+	}
+	return alive[e.Rand().IntN(len(alive))], true
 }

@@ -119,7 +119,7 @@ func TestHoleCheckCandidatesAreProbed(t *testing.T) {
 	if !slices.Equal(l.judged, want) || len(l.probed) != 2 {
 		t.Errorf("judged %v, want %v; probed %v", l.judged, want, l.probed)
 	}
-	if !l.member.neighbors.has(l.ID("amy")) || l.member.neighbors.has(l.ID("bob")) {
+	if !l.member.tables.Has(l.ID("amy")) || l.member.tables.Has(l.ID("bob")) {
 		t.Error("want only the live node in the tables")
 	}
 }

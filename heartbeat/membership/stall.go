@@ -3,7 +3,6 @@ package membership
 import (
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/leafset"
 	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
@@ -65,11 +64,7 @@ func (s *stallRecovery) check(e env.Env) {
 // heardSince reports whether each of the closest ring neighbors has sent a message at or after time
 // then.
 func (s *stallRecovery) heardSince(then mono.Time) bool {
-	nearest := leafset.New(s.tables.Self, confirmers)
-	for _, id := range s.tables.Leaves.All() {
-		nearest.Insert(id)
-	}
-	for _, id := range nearest.All() {
+	for _, id := range s.tables.Leaves.Nearest(confirmers) {
 		if l := s.links.Link(id); l == nil || l.Heard.Before(then) {
 			return false
 		}

@@ -34,10 +34,10 @@ func (p *recordBudget) add(r *wire.SignedRecord) bool {
 // rowFor returns the row of this node's neighbor map that is useful to the joining node joiner. The
 // row's level is the length of the prefix that the two nodes' IDs share.
 func (in *inserter) rowFor(joiner idspace.ID) *wire.Loan {
-	l := &wire.Loan{Lender: in.known.find(in.tables.Self).record}
+	l := &wire.Loan{Lender: in.known.record(in.tables.Self)}
 	for _, n := range in.tables.Map.Row(in.tables.Space.CommonPrefix(in.tables.Self, joiner)) {
 		if n.ID != joiner && len(l.Refs) < wire.MaxRefs*10 {
-			l.Refs = wire.AppendRef(l.Refs, in.known.ref(n.ID))
+			l.Refs = in.known.appendRefs(l.Refs, n.ID)
 		}
 	}
 	return l
@@ -51,7 +51,7 @@ const leavesInReply = 4
 // recordsForReply returns the records for a join reply: this node's own and those of its closest
 // ring neighbors.
 func (in *inserter) recordsForReply(joiner idspace.ID) []*wire.SignedRecord {
-	records := []*wire.SignedRecord{in.known.find(in.tables.Self).record}
+	records := []*wire.SignedRecord{in.known.record(in.tables.Self)}
 	for _, id := range in.leavesForReply(joiner) {
 		if p := in.known.find(id); p != nil && id != joiner {
 			records = append(records, p.record)
@@ -137,12 +137,12 @@ func (in *inserter) sendFillers(e env.Env, joiner idspace.ID, holes []byte) {
 	}
 	for _, id := range in.tables.Map.Pins() {
 		if (id != joiner && s.CommonPrefix(id, joiner) >= s.CommonPrefix(in.tables.Self, joiner)) || fits(id) {
-			refs = wire.AppendRef(refs, in.known.ref(id))
+			refs = in.known.appendRefs(refs, id)
 		}
 	}
 	for _, n := range in.tables.Map.All() {
 		if fits(n.ID) && !in.tables.Map.Pinned(n.ID) && len(refs) < maxFillers*10 {
-			refs = wire.AppendRef(refs, in.known.ref(n.ID))
+			refs = in.known.appendRefs(refs, n.ID)
 		}
 	}
 	if len(refs) > 0 {
@@ -176,10 +176,7 @@ func (in *inserter) multicastReaches(id, joiner idspace.ID) bool {
 
 // reportOtherJoiners sends joiner the references of the nodes that are joining concurrently.
 func (in *inserter) reportOtherJoiners(e env.Env, joiner idspace.ID) {
-	var refs []byte
-	for _, id := range in.otherJoiners(joiner) {
-		refs = wire.AppendRef(refs, in.known.ref(id))
-	}
+	refs := in.known.appendRefs(nil, in.otherJoiners(joiner)...)
 	if len(refs) > 0 {
 		e.SendDial(joiner, &wire.Row{Refs: refs}, env.Required)
 	}

@@ -64,12 +64,12 @@ func (t *neighborTables) announceChanges(e env.Env, c *env.Changed) {
 	slices.SortFunc(moved, idspace.Compare)
 	moved = slices.Compact(moved)
 	for _, id := range moved {
-		if t.has(id) {
+		if t.tables.Has(id) {
 			t.reportUse(e, t.useOf(id))
 		}
 	}
 	for _, id := range moved {
-		if at, told := t.findReported(id); told && !t.has(id) {
+		if at, told := t.findReported(id); told && !t.tables.Has(id) {
 			e.Post(&env.Use{Peer: id})
 			t.changed[rowList] = e.Now()
 			t.reportedUses = slices.Delete(t.reportedUses, at, at+1)
@@ -85,11 +85,6 @@ func (t *neighborTables) announceChanges(e env.Env, c *env.Changed) {
 	if t.tables.Client && len(moved) > 0 {
 		t.routers.advertise(e, t.all())
 	}
-}
-
-// has reports whether id is in the neighbor map or the leaf set.
-func (t *neighborTables) has(id idspace.ID) bool {
-	return t.tables.Map.Has(id) || t.tables.Leaves.Has(id)
 }
 
 // reportUse tells heartbeat what a neighbor's link is used for, unless the use is unchanged.
@@ -192,10 +187,7 @@ func (t *neighborTables) uses() []env.Use {
 }
 
 func (t *neighborTables) useOf(id idspace.ID) env.Use {
-	u := env.Use{Peer: id, Use: wire.Use_USE_SPARE}
-	if p := t.known.find(id); p != nil {
-		u.Generation = p.stamp.Generation
-	}
+	u := env.Use{Peer: id, Use: wire.Use_USE_SPARE, Generation: t.known.generation(id)}
 	level, primary := t.tables.Map.Primary(id)
 	switch {
 	case t.tables.Leaves.Has(id):
@@ -229,7 +221,7 @@ func (t *neighborTables) sameSlot(a, b idspace.ID) bool {
 
 // all returns all nodes in the tables, sorted by ID.
 func (t *neighborTables) all() (ids []idspace.ID) {
-	ids = slices.Clone(t.tables.Leaves.All())
+	ids = t.tables.Leaves.All()
 	for _, n := range t.tables.Map.All() {
 		ids = append(ids, n.ID)
 	}
@@ -238,7 +230,7 @@ func (t *neighborTables) all() (ids []idspace.ID) {
 }
 
 func (t *neighborTables) isEmpty() bool {
-	return len(t.tables.Leaves.All()) == 0 && len(t.tables.Map.All()) == 0
+	return t.tables.Leaves.Len() == 0 && t.tables.Map.Len() == 0
 }
 
 // remove takes a lost neighbor out of the tables, and reports which of them contained it. The
@@ -267,7 +259,7 @@ func (t *neighborTables) offer(id idspace.ID, rtt time.Duration) bool {
 	t.known.updateGroup(id)
 	t.enterLeaves(id)
 	t.enterSlot(neighbormap.Neighbor{ID: id, RTT: t.rankRTT(id, rtt)})
-	return t.tables.Map.Has(id) || t.tables.Leaves.Has(id)
+	return t.tables.Has(id)
 }
 
 // metric returns the distance by which node id competes for a slot. That is rtt, rounded to 250 µs
@@ -301,9 +293,9 @@ func (t *neighborTables) remeasure(e env.Env) {
 // reset empties the tables and returns this node to the Idle phase.
 func (t *neighborTables) reset(e env.Env) {
 	t.tables.Phase = surrogate.Idle
-	for _, u := range t.uses() {
-		t.tables.Map.Remove(u.Peer)
-		t.tables.Leaves.Remove(u.Peer)
+	for _, id := range t.all() {
+		t.tables.Map.Remove(id)
+		t.tables.Leaves.Remove(id)
 	}
 	t.unreachable.reset()
 	t.hub = hubState{}
@@ -320,10 +312,7 @@ func (t *neighborTables) mapIsStable(e env.Env) bool {
 func (t *neighborTables) leafRefs() []byte {
 	ids := t.tables.Leaves.All()
 	refs := make([]byte, 0, len(ids)*wire.RefSize)
-	for _, id := range ids {
-		refs = wire.AppendRef(refs, t.known.ref(id))
-	}
-	return refs
+	return t.known.appendRefs(refs, ids...)
 }
 
 // want returns the role (link use) that node id would have in the tables: leaf set member, only

@@ -68,7 +68,7 @@ func (v *fixture) anyName(t *rapid.T) string {
 func (v *fixture) admit(t *rapid.T) {
 	name := v.anyName(t)
 	id := v.ID(name)
-	if v.member.neighbors.has(id) {
+	if v.member.tables.Has(id) {
 		return
 	}
 	rtt := time.Duration(rapid.IntRange(1, 40).Draw(t, "ms")) * time.Millisecond

@@ -61,17 +61,13 @@ func (u *unreachableSet) add(e env.Env, id, by idspace.ID) {
 	until := e.Now().Add(deadRetryDelay + env.Jitter(e, deadRetryDelay/4))
 	u.known.ignoreUntil(id, until)
 	if !u.has(id) {
-		e.Post(&env.OutOfReach{Peer: id, WasNeighbor: u.tables.Map.Has(id) || u.tables.Leaves.Has(id)})
+		e.Post(&env.OutOfReach{Peer: id, WasNeighbor: u.tables.Has(id)})
 	}
 	u.remove(id)
 	u.expire(e)
 	u.makeRoomFor(id)
 	if len(u.nodes) < maxUnreachable {
-		a := unreachableNode{reachedBy: by, confirmedAt: e.Now(), retryAt: until}
-		if p := u.known.find(id); p != nil {
-			a.generation = p.stamp.Generation
-		}
-		u.nodes[id] = a
+		u.nodes[id] = unreachableNode{reachedBy: by, generation: u.known.generation(id), confirmedAt: e.Now(), retryAt: until}
 		u.tables.Away = append(u.tables.Away, id)
 	}
 }

@@ -37,7 +37,7 @@ func (t *neighborTables) fill(e env.Env, seats []InitialNeighbor) {
 	}
 	t.tables.Leaves.VouchAll()
 	for _, s := range seats {
-		if !t.tables.Map.Has(s.Peer) && !t.tables.Leaves.Has(s.Peer) {
+		if !t.tables.Has(s.Peer) {
 			e.Post(&env.Use{Peer: s.Peer})
 		}
 	}
