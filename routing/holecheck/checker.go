@@ -34,13 +34,10 @@ type check struct {
 	witnesses []idspace.ID  // witnesses queried so far, in order
 	pending   []idspace.ID  // nodes listed by the witness whose probes are pending
 	live      []idspace.ID  // nodes listed by the witness that turned out to be alive
-	via       relay         // route to an unreachable node in the hole; zero if none
+	via       idspace.ID    // neighbor that can reach an unreachable node in the hole; zero if none
 	hasJoin   bool          // a request has waited that excludes the node whose ID is its key
 	emptyTTL  time.Duration // TTL of the last "empty" result
 }
-
-// relay pairs a node that this node cannot reach (id) with a neighbor that can reach it (by).
-type relay struct{ id, by idspace.ID }
 
 // state is the progress or the result of a check. querying and probing mean that the check is in
 // progress. All other values are results, which stay valid until check.until.
@@ -87,7 +84,7 @@ func (a *Checker) Judge(e env.Env, key idspace.ID, excluded []idspace.ID) (worst
 				continue
 			}
 			if q != nil && by.IsZero() { // use the first hole's relay: that hole is closest to the key
-				by = q.via.by
+				by = q.via
 			}
 		}
 		worst = max(worst, found)
@@ -106,7 +103,7 @@ func (a *Checker) status(e env.Env, h surrogate.Hole) routing.Holes {
 		a.checks = append(a.checks, q)
 	}
 	if q.state >= empty && !e.Now().Before(q.until) {
-		q.witnesses, q.live, q.via, q.hasJoin = nil, nil, relay{}, false
+		q.witnesses, q.live, q.via, q.hasJoin = nil, nil, idspace.ID{}, false
 		a.query(e, q)
 	}
 	switch q.state {
@@ -243,7 +240,7 @@ func (a *Checker) OnChanged(e env.Env, c *env.Changed) {
 			case q.state == querying && q.witnesses[len(q.witnesses)-1] == id:
 				e.StopTimer(q.timer())
 				a.query(e, q)
-			case q.state == relayed && q.via.by == id:
+			case q.state == relayed && q.via == id:
 				q.until = e.Now()
 			}
 		}

@@ -105,12 +105,12 @@ func (a *Checker) OnJudged(e env.Env, j *env.HoleCandidateResult) {
 			q.live = append(q.live, j.Peer)
 		}
 		if !j.By.IsZero() {
-			q.via = relay{j.Peer, j.By}
+			q.via = j.By
 		}
 		switch {
 		case len(q.pending) > 0:
 			q.wakeJoins(e)
-		case !q.via.by.IsZero():
+		case !q.via.IsZero():
 			a.finish(e, q, relayed)
 		case len(q.live) > 0:
 			a.finish(e, q, occupied)
