@@ -117,6 +117,9 @@ func (t contacts) count(matches func(*contact) bool) (n int) {
 	return n
 }
 
+// connecting returns the number of contacts for which a Connect is in progress.
+func (t contacts) connecting() int { return t.count(func(c *contact) bool { return c.connecting }) }
+
 // of returns the contacts that are nodes of one of the given kinds.
 func (t contacts) of(k kinds) (some contacts) {
 	for _, c := range t {
@@ -307,3 +310,5 @@ func without(ids, others []idspace.ID) []idspace.ID {
 	}
 	return slices.DeleteFunc(slices.Clone(ids), func(id idspace.ID) bool { return skip[id] })
 }
+
+func (s *state) isNeighbor(id idspace.ID) bool { return slices.Contains(s.peers.Neighbors(), id) }

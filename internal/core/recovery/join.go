@@ -341,7 +341,7 @@ func (j *joiner) testRivals(s *situation, usable contacts) {
 
 func (j *joiner) connectUntested(usable contacts) {
 	for _, c := range usable {
-		if c.status == Untested && j.contacts.count(func(c *contact) bool { return c.connecting }) < maxConnecting {
+		if c.status == Untested && j.contacts.connecting() < maxConnecting {
 			j.connect(c)
 		}
 	}

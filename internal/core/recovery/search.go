@@ -360,7 +360,7 @@ func (m *Machine) onOtherNode(c *contact, at Address, other Node) {
 	if containsAddress(c.listed, at) && m.seeds.onOtherNode(c, at, other) {
 		return
 	}
-	if other.ID == m.cfg.Self || slices.Contains(m.peers.Neighbors(), other.ID) {
+	if other.ID == m.cfg.Self || m.isNeighbor(other.ID) {
 		m.search.vacated.remove(at.Name)
 		return
 	}

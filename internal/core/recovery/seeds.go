@@ -93,7 +93,7 @@ func (c *contact) isMissing() bool { return c.missed && c.is(seed) && c.isLost()
 // isRedundant reports whether c has stopped on purpose, and another seed is a neighbor. The node is
 // then in the overlay of its seeds, and can join it again.
 func (l *seedList) isRedundant(c *contact) bool {
-	return c.stopped && l.contacts.of(seed).count(func(o *contact) bool { return slices.Contains(l.peers.Neighbors(), o.id) }) > 0
+	return c.stopped && l.contacts.of(seed).count(func(o *contact) bool { return l.isNeighbor(o.id) }) > 0
 }
 
 // A seedList keeps the seeds in the table of contacts up to date.
@@ -301,7 +301,7 @@ func (l *seedList) addSeed(c *contact, at []Address) {
 	if !l.joined {
 		return
 	}
-	if slices.Contains(l.peers.Neighbors(), c.id) {
+	if l.isNeighbor(c.id) {
 		c.status = Up
 		return
 	}
@@ -309,7 +309,7 @@ func (l *seedList) addSeed(c *contact, at []Address) {
 		return
 	}
 	c.missed = c.missed || (isNew && l.now < l.watchUntil)
-	if l.awaited && l.contacts.count(func(c *contact) bool { return c.connecting }) < maxIdentified {
+	if l.awaited && l.contacts.connecting() < maxIdentified {
 		l.connect(c)
 	} else if !c.isLost() {
 		l.search.begin(c, expected)

@@ -68,12 +68,10 @@ func (j *joiner) isOutsider(c *contact) bool {
 	role, _ := j.peers.Role(c.id)
 	isExpected := j.now.Sub(j.joinedAt) < absence.FoundingTime && (!j.cfg.Private || j.peers.Admitted(c.id))
 	if j.role == Client { // It has a second router in a moment, if its overlay has a second member.
-		return c.chosen && j.members == 1 && role == Member && !j.isNeighbor(c)
+		return c.chosen && j.members == 1 && role == Member && !j.isNeighbor(c.id)
 	}
-	return (c.chosen || isExpected) && role == Member && !j.isNeighbor(c)
+	return (c.chosen || isExpected) && role == Member && !j.isNeighbor(c.id)
 }
-
-func (j *joiner) isNeighbor(c *contact) bool { return slices.Contains(j.peers.Neighbors(), c.id) }
 
 // withoutStrangers removes the visitors that a private node has yet to admit, if it can join
 // through a member. The core tries the newest contact first, and loses seconds on each that lacks
@@ -138,8 +136,7 @@ func (m *Machine) HasOnlyForeignSeeds() bool {
 
 // IsLooking reports whether a seed or a peer may be about to give the node its first neighbor.
 func (m *Machine) IsLooking() bool {
-	connecting := m.contacts.count(func(c *contact) bool { return c.connecting })
-	return m.joining || connecting > 0 || m.IsSettling() || m.seeds.isListing()
+	return m.joining || m.contacts.connecting() > 0 || m.IsSettling() || m.seeds.isListing()
 }
 
 // pollVisitors handles the peers that have connected to a standalone node that has joined.
@@ -154,7 +151,7 @@ func (j *joiner) pollVisitors() {
 				j.endVisit(c, true)
 			}
 		case c.isDown() || (j.links > 0 && j.peers.Admitted(c.id) && !isOutsider):
-			mayBringData := j.role == Member || j.isNeighbor(c)
+			mayBringData := j.role == Member || j.isNeighbor(c.id)
 			j.endVisit(c, c.outsider && c.chosen && !c.isDown() && mayBringData)
 		case !j.dueOrWake(c.usableAt):
 			if c.helloAt == 0 {
@@ -190,7 +187,7 @@ func (j *joiner) probeOtherSeeds() {
 	if j.role != Member || j.members == 0 || j.members >= smallOverlay {
 		return
 	}
-	others := slices.DeleteFunc(j.otherSeeds(), func(c *contact) bool { return c.isDown() || c.is(visitor) || j.isNeighbor(c) })
+	others := slices.DeleteFunc(j.otherSeeds(), func(c *contact) bool { return c.isDown() || c.is(visitor) || j.isNeighbor(c.id) })
 	for _, c := range others.upTo(maxCommonSeeds) {
 		j.do(Tell{&env.Stranger{Peer: c.id}})
 	}
