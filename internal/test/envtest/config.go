@@ -21,16 +21,16 @@ func ValidateNamesFields[C interface{ Validate() error }](t testing.TB, valid C,
 		if slices.Contains(free, name) {
 			continue
 		}
-		bad := reflect.New(kind).Elem()
-		bad.Set(reflect.ValueOf(valid))
-		if f := bad.Field(i); f.CanInt() {
+		bad := valid
+		f := reflect.ValueOf(&bad).Elem().Field(i)
+		if f.CanInt() {
 			f.SetInt(-1)
 		} else {
 			f.SetZero()
 		}
-		err := bad.Interface().(C).Validate()
+		err := bad.Validate()
 		if err == nil || !strings.Contains(err.Error(), name) {
-			t.Errorf("%s = %v: %v", name, bad.Field(i), err)
+			t.Errorf("%s = %v: %v", name, f, err)
 		}
 	}
 }

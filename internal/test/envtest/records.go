@@ -55,7 +55,7 @@ func Pulse(name string, index uint32) *wire.Pulse {
 // UnprovableBatch converts a single-object record into the header of a two-object batch, for which
 // no valid proofs exist.
 func UnprovableBatch(one *wire.BatchRecord) *wire.BatchRecord {
-	many := proto.Clone(one).(*wire.BatchRecord)
+	many := proto.CloneOf(one)
 	many.Guid, many.Count, many.Roots = nil, 2, make([]byte, 4*20)
 	return many
 }
@@ -71,7 +71,7 @@ func Batch(one *wire.BatchRecord, salt, roots int) (header *wire.BatchRecord, pr
 	if err != nil {
 		panic(err)
 	}
-	header = proto.Clone(one).(*wire.BatchRecord)
+	header = proto.CloneOf(one)
 	part.Commit(header)
 	return header, Proof(part.Compact()[salt], guids[0])
 }
