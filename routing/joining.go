@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
@@ -18,8 +19,10 @@ import (
 // members, called proxies. In the second phase, it queues the requests until this node is a member,
 // so that a key never has two roots at the same time.
 type joining struct {
-	cfg *Config
-	hopSelector
+	cfg    *Config
+	tables *surrogate.Tables
+	links  *links.Table
+	hops   hopSelector
 
 	// proxies are the members that reply in place of this node, best first. The last one is the seed
 	// (the bootstrap peer).
@@ -41,7 +44,7 @@ type heldRequest struct {
 // The router uses the first node in the list that has ever responded to this node. The list must
 // end with the seed (the bootstrap peer), which is known to have responded.
 func (r *Router) Defer(e env.Env, to ...idspace.ID) {
-	r.joining.proxies = to
+	r.joining.setProxies(to)
 	r.release(e)
 }
 
@@ -49,8 +52,7 @@ func (r *Router) Defer(e env.Env, to ...idspace.ID) {
 // forwarding them to a proxy. The router posts env.Drained once all requests forwarded earlier have
 // been answered or have timed out.
 func (r *Router) Hold(e env.Env) {
-	r.joining.holding = true
-	r.joining.checkDrained(e)
+	r.joining.startHolding(e)
 }
 
 // OnActivated is called when this node becomes a member and may reply as root. It routes the
@@ -63,14 +65,30 @@ func (r *Router) OnActivated(e env.Env) {
 // release routes the requests that were queued during the join. It filters duplicates again,
 // because copies of one request may have arrived over different paths.
 func (r *Router) release(e env.Env) {
-	held := r.joining.held
-	r.joining.holding, r.joining.held = false, nil
-	for _, h := range held {
+	for _, h := range r.joining.stopHolding() {
 		r.charges.add(h.from, -1)
 		if !r.handleDuplicate(e, h.msg) {
 			r.decide(e, h.aged(e.Now()))
 		}
 	}
+}
+
+func (j *joining) setProxies(to []idspace.ID) { j.proxies = to }
+
+func (j *joining) startHolding(e env.Env) {
+	j.holding = true
+	j.checkDrained(e)
+}
+
+// hold queues request v until stopHolding is called.
+func (j *joining) hold(v inbound, now mono.Time) { j.held = append(j.held, heldRequest{v, now}) }
+
+// stopHolding returns the queued requests, oldest first, and empties the queue.
+func (j *joining) stopHolding() []heldRequest {
+	held := j.held
+	j.holding = false
+	j.held = nil
+	return held
 }
 
 // checkDrained posts env.Drained in the second phase, once no proxied request awaits its reply.
@@ -154,7 +172,7 @@ func (j *joining) shouldProxy(m *wire.Routed, from idspace.ID) bool {
 // node excluded from routing. If m.Excluded is full, the hop is RULE_ROOT and the caller must
 // refuse m.
 func (j *joining) viaProxy(m *wire.Routed) (out *wire.Routed, hop surrogate.Hop, soon bool) {
-	hop = j.nextHop(m, nil)
+	hop = j.hops.nextHop(m, nil)
 	switch {
 	case ByWayOfMembers(m):
 		return m, j.proxy(m, nil), true

@@ -219,6 +219,13 @@ func (p *pacer) admit(e env.Env, t *transit, app string) admission {
 	return deferred
 }
 
+// unqueue drops a call from the queue, and reports whether it was there.
+func (p *pacer) unqueue(call uint64) bool {
+	queued := len(p.queue)
+	p.queue = slices.DeleteFunc(p.queue, func(t *transit) bool { return t.msg.Call == call })
+	return len(p.queue) < queued
+}
+
 // pop removes and returns the oldest queued request. The queue must not be empty.
 func (p *pacer) pop() *transit {
 	t := p.queue[0]
@@ -261,12 +268,7 @@ func (r *Router) queueOrRefuse(e env.Env, t *transit) bool {
 
 // Unqueue drops a request of this node that still waits for the congestion window, and reports
 // whether there was one.
-func (r *Router) Unqueue(call uint64) bool {
-	p := &r.pacer
-	queued := len(p.queue)
-	p.queue = slices.DeleteFunc(p.queue, func(t *transit) bool { return t.msg.Call == call })
-	return len(p.queue) < queued
-}
+func (r *Router) Unqueue(call uint64) bool { return r.pacer.unqueue(call) }
 
 // sendQueued sends as many queued requests as the window allows.
 func (r *Router) sendQueued(e env.Env) {

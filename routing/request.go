@@ -149,7 +149,7 @@ func (r *Router) decide(e env.Env, v inbound) {
 		return
 	}
 	if r.joining.shouldHold(v) && r.hasQuota(v.from) {
-		r.joining.held = append(r.joining.held, heldRequest{v, e.Now()})
+		r.joining.hold(v, e.Now())
 		r.charges.add(v.from, 1)
 		return
 	}
@@ -232,6 +232,7 @@ func (r *Router) refuse(e env.Env, m *wire.Routed, from idspace.ID, why wire.Ref
 		}
 		return
 	}
+	r.calls.add(m.Call, e.Now())
 	r.completeCall(e, m, r.newReply(e, nil, why))
 }
 

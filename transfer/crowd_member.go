@@ -78,7 +78,7 @@ func (r *run) joinCrowd() {
 			return
 		}
 		context.AfterFunc(ctx, func() { stream.Reset() })
-		r.jobs.Go(func() {
+		r.jobs.Go(func() { // It ignores errors, because the reader gets them too.
 			if out := json.NewEncoder(stream); out.Encode(first) == nil {
 				writeLines(ctx, out, m.reports)
 			}

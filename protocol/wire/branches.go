@@ -159,15 +159,26 @@ func checkPacked(what string, packed []byte, size, limit int) error {
 	return nil
 }
 
-// checkBranches validates a field of packed entries of the given size, each a Branch or a
-// BranchName: its length, and the Copy value of each entry. That value is in the byte after the
-// server, above the lowest shift bits.
-func checkBranches(packed []byte, size, shift int) error {
-	if err := checkPacked("branches", packed, size, MaxBranches); err != nil {
+// checkBranches validates a field of packed Branch entries: its length, and the Copy value of each
+// entry.
+func checkBranches(packed []byte) error {
+	if err := checkPacked("branches", packed, BranchSize, MaxBranches); err != nil {
 		return err
 	}
-	for ; len(packed) > 0; packed = packed[size:] {
-		if err := checkCopy(Copy(packed[refPrefix] >> shift)); err != nil {
+	for ; len(packed) > 0; packed = packed[BranchSize:] {
+		if err := checkCopy(Copy(packed[refPrefix] >> (indexBits - 8))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func checkBranchNames(packed []byte) error {
+	if err := checkPacked("branches", packed, branchNameSize, MaxBranches); err != nil {
+		return err
+	}
+	for ; len(packed) > 0; packed = packed[branchNameSize:] {
+		if err := checkCopy(Copy(packed[refPrefix])); err != nil {
 			return err
 		}
 	}

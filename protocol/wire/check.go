@@ -263,12 +263,12 @@ func (m *IndirectAck) check() error {
 }
 
 func (m *Refresh) check() error {
-	return errors.Join(checkBranches(m.Branches, BranchSize, indexBits-8), checkPacked("dead servers", m.Dead, refPrefix, MaxBranches),
+	return errors.Join(checkBranches(m.Branches), checkPacked("dead servers", m.Dead, refPrefix, MaxBranches),
 		checkPacked("servers in demand", m.Asked, refPrefix, MaxBranches))
 }
 
 func (m *RefreshReply) check() error {
-	return errors.Join(checkBranches(m.Differ, branchNameSize, 0), checkBranches(m.Stale, branchNameSize, 0))
+	return errors.Join(checkBranchNames(m.Differ), checkBranchNames(m.Stale))
 }
 
 func (m *Listing) check() error {

@@ -56,8 +56,10 @@ func (pn *planner) newRangePlan(kind int) *rangePlan {
 	}
 	for i := range p.routes {
 		r := &p.routes[i]
-		onPath := p.route(pointers.Destination{Peer: r.Peer, Copy: wire.Copy_COPY_RUN_PATH})
-		if r.Copy == wire.Copy_COPY_RUN_SPARE && onPath != nil {
+		if r.Copy != wire.Copy_COPY_RUN_SPARE {
+			continue
+		}
+		if onPath := p.route(pointers.Destination{Peer: r.Peer, Copy: wire.Copy_COPY_RUN_PATH}); onPath != nil {
 			r.keys = r.keys.Minus(onPath.keys)
 		}
 	}

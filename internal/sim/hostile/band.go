@@ -62,8 +62,11 @@ func (b *Band) isOutsider(r *wire.SignedRecord) bool {
 // around returns up to n nodes of the sorted ring that are adjacent to id, half on each side,
 // excluding id itself.
 func around(ring []idspace.ID, id idspace.ID, n int) (near []idspace.ID) {
+	if len(ring) == 0 {
+		return nil
+	}
 	at, _ := slices.BinarySearchFunc(ring, id, idspace.Compare)
-	for step := -n / 2; step <= n/2 && len(ring) > 0; step++ {
+	for step := -n / 2; step <= n/2; step++ {
 		next := ring[((at+step)%len(ring)+len(ring))%len(ring)]
 		if next != id && len(near) < n && !slices.Contains(near, next) {
 			near = append(near, next)

@@ -13,8 +13,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"golang.org/x/net/html"
+
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 )
 
 // An index links to archives by absolute URLs, which would lead clients past the mirror. Indexes

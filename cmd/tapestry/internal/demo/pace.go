@@ -1,9 +1,8 @@
 package demo
 
 import (
+	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 )
 
 // All hosts share the CPUs of one computer. If they all start an operation at once, packets wait
@@ -28,15 +27,16 @@ func (s *cluster) interval(count int) time.Duration {
 
 // paced calls do concurrently for every element of list, starting the calls an interval apart.
 func paced[T any](list []T, interval time.Duration, do func(T)) {
-	var all errgroup.Group
-	all.SetLimit(parallelism)
+	var all sync.WaitGroup
+	slots := make(chan struct{}, parallelism)
 	start := time.Now()
 	for i, item := range list {
 		time.Sleep(time.Until(start.Add(time.Duration(i) * interval)))
-		all.Go(func() error {
+		slots <- struct{}{}
+		all.Go(func() {
+			defer func() { <-slots }()
 			do(item)
-			return nil
 		})
 	}
-	_ = all.Wait()
+	all.Wait()
 }

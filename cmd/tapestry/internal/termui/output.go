@@ -42,7 +42,7 @@ func (u *UI) Print(v any, human func(w io.Writer)) error {
 		return err
 	}
 	// Use a single write, so that log lines cannot interleave when both go to the same file.
-	_, err := io.WriteString(u.Out, Escape(text.String()))
+	_, err := escapingWriter{u.Out}.Write(text.Bytes())
 	return err
 }
 
@@ -51,6 +51,15 @@ func WriteJSON(w io.Writer, v any) error {
 	e := json.NewEncoder(w)
 	e.SetEscapeHTML(false)
 	return e.Encode(v)
+}
+
+// escapingWriter escapes terminal control characters as in Go source, for example \x1b.
+type escapingWriter struct{ to io.Writer }
+
+// Write implements io.Writer.
+func (t escapingWriter) Write(p []byte) (int, error) {
+	_, err := io.WriteString(t.to, Escape(string(p)))
+	return len(p), err
 }
 
 // Escape escapes the terminal control characters in text, except newlines and tabs.

@@ -80,7 +80,13 @@ func wrapTable(lines []string, width int) (wrapped []string) {
 			wrapped = append(wrapped, line)
 			continue
 		}
-		wrapped = append(wrapped, line[:at]+strings.Join(wrap(last, left), "\n\t"))
+		for i, part := range wrap(last, left) {
+			if i == 0 {
+				wrapped = append(wrapped, line[:at]+part)
+			} else {
+				wrapped = append(wrapped, "\t"+part)
+			}
+		}
 	}
 	return wrapped
 }
