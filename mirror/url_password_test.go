@@ -39,6 +39,8 @@ func (o *pythonIndexes) RoundTrip(r *http.Request) (*http.Response, error) {
 	switch refused := x.password != "" && password != x.password; {
 	case refused && x.refusal == http.StatusFound:
 		http.Redirect(w, r, "/login?next="+r.URL.Path, x.refusal)
+	case refused && x.refusal == http.StatusNotFound && r.URL.Path == "/simple/" && r.Header.Get("Range") != "":
+		w.WriteHeader(http.StatusPartialContent) // as Express does with a page for 404
 	case refused:
 		w.WriteHeader(x.refusal)
 	case r.URL.Path == "/simple/own/", r.URL.Path == "/own.whl", r.URL.Path == "/simple/" && !x.rootless:
@@ -163,10 +165,8 @@ func TestPublicIndexIsProbedOnce(t *testing.T) {
 	for _, c := range []struct {
 		name, path string
 		marked     []string
-		rootDelay  time.Duration
 	}{
 		{name: "missing project", path: "/simple/private/"},
-		{name: "slow root", path: "/simple/private/", rootDelay: time.Hour},
 		{name: "marked, missing project", path: "/simple/private/", marked: []string{"files.example"}},
 		{name: "marked, file", path: "/public.whl", marked: []string{"files.example"}},
 	} {
@@ -177,10 +177,7 @@ func TestPublicIndexIsProbedOnce(t *testing.T) {
 					cfg.PrivateOrigins = c.marked
 					cfg.Transport = habit(func(w http.ResponseWriter, r *http.Request) {
 						requests.Add(1)
-						switch r.URL.Path {
-						case "/simple/":
-							sleep(r, c.rootDelay)
-						case "/simple/private/":
+						if r.URL.Path == "/simple/private/" {
 							w.WriteHeader(http.StatusNotFound)
 						}
 					})
@@ -196,4 +193,23 @@ func TestPublicIndexIsProbedOnce(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSlowRootDoesNotMakeIndexPublic(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		var wasSlow atomic.Bool
+		m := habit(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/simple/" && !wasSlow.Swap(true) {
+				sleep(r, time.Hour)
+			}
+			if r.Header.Get("Authorization") == "" {
+				w.WriteHeader(http.StatusNotFound)
+			}
+		}).cluster(t, 1)[0]
+		pip := http.Header{"Authorization": {aliceBasic}, "User-Agent": {"pip/23.0"}}
+		m.fetch("GET", "/simple/own/", pip)
+		if got := m.fetch("GET", "/simple/own/", pip); got.Code != http.StatusOK {
+			t.Errorf("status %d after the root has been slow once", got.Code)
+		}
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
@@ -153,7 +154,6 @@ func TestPollingClientsStartOneDownload(t *testing.T) {
 	}{
 		{"small", webFile{size: 200_000, validator: "etag", cacheControl: "max-age=60"}, 50 * time.Millisecond, 1},
 		{"large", webFile{size: 1 << 20, validator: "etag", cacheControl: "max-age=60"}, 50 * time.Millisecond, 1},
-		{"empty", webFile{validator: "etag", cacheControl: "max-age=60"}, 50 * time.Millisecond, 0},
 		{"a slow origin is asked once by each client", webFile{size: 200_000, validator: "etag"}, 2 * time.Second, 12},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -187,6 +187,32 @@ func TestPollingClientsStartOneDownload(t *testing.T) {
 					t.Errorf("%d of %d requests are for the whole file, want %d", whole, len(o.requests), c.want)
 				}
 			})
+		})
+	}
+}
+
+func TestPollingDoesNotChangeResponses(t *testing.T) {
+	for _, rangeStatus := range []int{http.StatusBadRequest, http.StatusNotFound, http.StatusPartialContent, http.StatusRequestedRangeNotSatisfiable, http.StatusNotImplemented} {
+		synctest.Test(t, func(t *testing.T) {
+			var status atomic.Int32
+			m := habit(func(w http.ResponseWriter, r *http.Request) {
+				if r.Header.Get("Range") == "" {
+					w.WriteHeader(int(status.Load()))
+					io.WriteString(w, "page")
+					return
+				}
+				if rangeStatus == http.StatusNotFound || rangeStatus == http.StatusPartialContent {
+					w.Header().Set("Content-Range", "bytes 0-0/4")
+				}
+				w.WriteHeader(rangeStatus)
+				io.WriteString(w, "p")
+			}).cluster(t, 1)[0]
+			for _, want := range []int{404, 404, 404, 200} {
+				status.Store(int32(want))
+				if got := m.fetch("GET", "/release", nil); got.Code != want || got.Body.String() != "page" {
+					t.Errorf("status %d for a range: got %d %q, want %d", rangeStatus, got.Code, got.Body, want)
+				}
+			}
 		})
 	}
 }

@@ -44,14 +44,6 @@ type reply struct {
 	redirect *http.Response // the origin's own response, if that is one
 }
 
-// status returns 0 if the origin has not responded.
-func (r reply) status() int {
-	if r.err != nil {
-		return origin.Status(r.err)
-	}
-	return r.StatusCode
-}
-
 // send sends the client's request with the given method, and with the best validator in place of
 // the client's. ctx also applies to the body.
 func (u *request) send(ctx context.Context, method string) reply {

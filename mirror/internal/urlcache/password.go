@@ -204,7 +204,7 @@ func (u *request) neededPassword(status int) bool {
 	if u.Method != http.MethodGet && u.Method != http.MethodHead {
 		return false
 	}
-	without := u.probe(u.Method, u.Target, anonymous, u.cache.publicFiles)
+	without := u.probe(u.Method, u.Target, firstByte(anonymous), u.cache.publicFiles)
 	return without.refuses() || (without.location != "" && without == u.askRoot(anonymous)) // a sign-in page
 }
 
@@ -230,7 +230,8 @@ func answerOf(resp *http.Response) answer {
 }
 
 // askRoot requests the root of the index whose project the client wants. It returns the zero value
-// if there is none, or that fails.
+// if there is none, or that fails. It asks for no range, because some servers then send their page
+// for 404 with status 206.
 func (u *request) askRoot(header http.Header) answer {
 	if !u.isProjectPage() {
 		return answer{}
@@ -238,9 +239,9 @@ func (u *request) askRoot(header http.Header) answer {
 	return u.probe(http.MethodGet, u.Target.ResolveReference(&url.URL{Path: "../"}), header, u.cache.publicRoots)
 }
 
-// probe requests the first byte of a URL. It returns the zero value if that fails, or if public
-// shows that anonymous clients have recently not been refused. It outlasts the client, which may
-// try again.
+// probe sends a request and discards the body of the response. It returns the zero value if that
+// fails, or if public shows that anonymous clients have recently got the URL. It outlasts the
+// client, which may try again.
 func (u *request) probe(method string, target *url.URL, header http.Header, public *lru.TTLMap[string, struct{}]) answer {
 	isAnonymous := header.Get("Authorization") == "" && header.Get("Cookie") == ""
 	if isAnonymous && public.Has(target.String()) {
@@ -249,20 +250,16 @@ func (u *request) probe(method string, target *url.URL, header http.Header, publ
 	// A refusal takes no longer than that of the project, but a list of all projects may.
 	ctx, cancel := context.WithTimeout(u.cache.group.Context(), origin.MinWait+2*time.Since(u.arrived))
 	defer cancel()
-	q := &http.Request{Method: method, URL: target, Header: firstByte(header)}
+	q := &http.Request{Method: method, URL: target, Header: header}
 	resp, err := origin.Forwarder{Client: u.cache.Origin, Identified: true, Remote: u.Remote}.RoundTrip(q.WithContext(ctx))
-	var got answer
-	if err == nil {
-		resp.Body.Close()
-		got = answerOf(resp)
+	if err != nil {
+		return answer{}
 	}
-	if isRangeStatus(got.status) {
-		got.status = http.StatusOK
-	}
-	if isAnonymous && (got.status == http.StatusOK || ctx.Err() != nil) {
+	resp.Body.Close()
+	if isAnonymous && resp.StatusCode/100 == 2 {
 		public.Put(target.String(), struct{}{})
 	}
-	return got
+	return answerOf(resp)
 }
 
 // advise warns once per host, because a client may turn to a public package of the same name.

@@ -3,8 +3,10 @@ package urlcache
 import (
 	"errors"
 	"net/http"
+	"slices"
 
 	"github.com/tapestry-dolr/tapestry/mirror/internal/httpcache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 )
 
 // Each client needs its own refusal, so after one the clients ask the origin without waiting for
@@ -44,12 +46,15 @@ func (u *request) consultOrigin(step action) error {
 func (u *request) holdSuccess(r reply) error {
 	polled := u.polls
 	u.polls = false
-	if polled && isRangeStatus(r.status()) {
-		if r.err == nil {
-			r.Body.Close()
-		}
+	failure, failed := errors.AsType[*origin.Error](r.err)
+	switch {
+	case !polled:
+	case r.err == nil && r.StatusCode == http.StatusPartialContent:
+		r.Body.Close()
 		u.appeared, u.phase = true, began
 		return errAppeared
+	case failed && mayBeDueToRange(failure):
+		return u.check(u.holdSuccess)
 	}
 	if r.err == nil {
 		if e := u.describeWhole(r); e.isReusable() && treat(u.Request.Request, r.StatusCode, e) == storeBody {
@@ -75,7 +80,8 @@ func firstByte(header http.Header) http.Header {
 	return header
 }
 
-// isRangeStatus reports whether a status answers a request for a range of a file that exists.
-func isRangeStatus(status int) bool {
-	return status == http.StatusPartialContent || status == http.StatusRequestedRangeNotSatisfiable
+// mayBeDueToRange reports whether a request for the whole file might get another response.
+func mayBeDueToRange(e *origin.Error) bool {
+	statuses := []int{http.StatusBadRequest, http.StatusRequestedRangeNotSatisfiable, http.StatusNotImplemented}
+	return slices.Contains(statuses, e.Status) || e.Header.Get("Content-Range") != ""
 }

@@ -34,7 +34,7 @@ func (u *request) noteReply(r reply) {
 	if r.err == nil {
 		u.cache.failed.Remove(u.name)
 	}
-	if time.Since(r.sent) > headTimeout || (r.err != nil && r.status() != http.StatusNotFound) {
+	if time.Since(r.sent) > headTimeout || (r.err != nil && origin.Status(r.err) != http.StatusNotFound) {
 		u.cache.notFound.Remove(u.name)
 	} else if r.err != nil {
 		u.cache.notFound.Put(u.name, struct{}{})
