@@ -247,7 +247,6 @@ func (w *indexWriter) replaceTags(text []byte, more bool) (rewritten []byte, use
 	tokens := html.NewTokenizer(bytes.NewReader(text))
 	for used < len(text) {
 		kind := tokens.Next()
-		tokens.NextIsNotRawText() // Unlike a browser, a package manager finds links in noscript, and after <title/>.
 		raw := text[used:][:len(tokens.Raw())]
 		if kind == html.ErrorToken { // The text ends within a tag.
 			raw = text[used:]
@@ -260,7 +259,11 @@ func (w *indexWriter) replaceTags(text []byte, more bool) (rewritten []byte, use
 			break
 		}
 		used += len(raw)
-		if link := w.mirroredHref(tokens.Token()); link != "" {
+		tag := tokens.Token()
+		if kind != html.StartTagToken || (tag.Data != "script" && tag.Data != "style") {
+			tokens.NextIsNotRawText() // Unlike a browser, pip finds links in noscript, and after <script/>.
+		}
+		if link := w.mirroredHref(tag); link != "" {
 			if at := hrefValue.FindSubmatchIndex(raw); at != nil {
 				raw = slices.Concat(raw[:at[2]], []byte(`"`+html.EscapeString(link)+`"`), raw[at[3]:])
 			}

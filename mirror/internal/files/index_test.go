@@ -126,6 +126,7 @@ func TestIndexKeepsRestOfTag(t *testing.T) {
 	for _, tag := range []string{
 		"<A\nHREF = %s data-yanked data-requires-python='>=3' >", `<a title='href="/t" &eacute;' data-href=/d x="y"href=%s />`,
 		"<title/><a href=%s>", "<script src=s /><a href=%s>", "<noscript><a href=%s></noscript>", "<a title=it's href=%s>",
+		`<script>if(i<n) go("?page="+i, "<!--")</script><a href=%s>`,
 	} {
 		w, got := newTestWriter(&formats[0], nil)
 		fmt.Fprintf(w, tag, "/b")
