@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"net/url"
 	"strings"
+	"time"
 )
 
 // A server may listen only on the loopback interface because it has no login. So a remote client
@@ -104,13 +105,21 @@ func (c *Client) resolvesToLoopback(ctx context.Context, name string) bool {
 	if c.unresolved.Has(name) {
 		return false
 	}
-	lookup, cancel := context.WithTimeout(context.WithoutCancel(ctx), localLookupTimeout)
-	defer cancel()
-	isLoopback := resolvesTo(lookup, name, isLoopbackAddr)
-	if !isLoopback && lookup.Err() != nil {
+	result := make(chan bool, 1)
+	go func() {
+		isLoopback := resolvesTo(context.WithoutCancel(ctx), name, isLoopbackAddr)
+		if isLoopback {
+			c.unresolved.Remove(name)
+		}
+		result <- isLoopback
+	}()
+	select {
+	case isLoopback := <-result:
+		return isLoopback
+	case <-time.After(localLookupTimeout):
 		c.unresolved.Put(name, struct{}{})
+		return false
 	}
-	return isLoopback
 }
 
 // confinedTransport applies confine to each request.
