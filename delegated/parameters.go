@@ -51,7 +51,8 @@ func checkRoute(mux *http.ServeMux, pattern string, r *http.Request) error {
 		return nil
 	}
 	query, err := url.ParseQuery(r.URL.RawQuery)
-	isLost := func(name string) bool { return strings.Count(r.URL.RawQuery, name+"=") > len(query[name]) }
+	fields := "&" + strings.ReplaceAll(r.URL.RawQuery, ";", "&")
+	isLost := func(name string) bool { return strings.Count(fields, "&"+name+"=") > len(query[name]) }
 	if err != nil && slices.ContainsFunc(allParameters, isLost) {
 		return fmt.Errorf("%w: query: %w", errRequest, err)
 	}

@@ -40,7 +40,7 @@ func TestWithinPrefersTheOriginToDistantStores(t *testing.T) {
 			{"paths/within=10/providers/b", http.StatusBadRequest, "such as 10ms"},
 			{"objects/.%2Fa?within=10", http.StatusBadRequest, "such as 10ms"},
 			{"objects/.%2Fa?within=0", http.StatusBadRequest, "such as 10ms"},
-			{"nearest/.%2Fa?within=10ms&a=1;b=100%", http.StatusFound, "http://near/a"},
+			{"nearest/.%2Fa?within=10ms&a=1;b=100%&timezone=UTC", http.StatusFound, "http://near/a"},
 			{"nearest/.%2Fa?a=1;within=10ms", http.StatusBadRequest, "semicolon"},
 			{"objects/.%2Fa/watch?within=10ms", http.StatusBadRequest, "does not take"},
 		} {
