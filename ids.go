@@ -38,9 +38,9 @@ type AppID string
 func ParseID(s string) (ID, error) { return idspace.Parse(s) }
 
 // ParseGUID parses an object identifier: a GUID of 40 hex digits, a SHA-256, a CID, or a multihash
-// in hex or base58. It also accepts common pasted forms: surrounding quotes or spaces, a 0x prefix,
-// /ipfs/CID, ipfs://CID and gateway URLs. An identifier may have up to 350 characters in base58 or
-// base36, and 8192 in other bases.
+// in hex or base58 with a digest of at least 8 bytes. It also accepts common pasted forms:
+// surrounding quotes or spaces, a 0x prefix, /ipfs/CID, ipfs://CID and gateway URLs. An identifier
+// may have up to 350 characters in base58 or base36, and 8192 in other bases.
 //
 // A SHA-256 is 64 hex digits, "sha256:HEX" or "sha256-BASE64". Its GUID is that of [GUIDFromBytes]
 // for the same content. A multihash or a CID with that digest has another; see [GUIDFromMultihash].
@@ -73,13 +73,13 @@ func parseGUID(s string) (GUID, error) {
 	if isBareHash(s) {
 		return GUID{}, fmt.Errorf("%q is a hash that does not say of which kind it is: write a hash other than SHA-256 as a multihash", s)
 	}
-	if m, err := multihash.FromHexString(s); err == nil && !isEmpty(m) {
+	if m, err := multihash.FromHexString(s); err == nil && !isShort(m) {
 		return GUIDFromMultihash(m), nil
 	}
 	if len(s) > input.MaxBase58 {
 		return GUID{}, fmt.Errorf("%s is not a CID, and too long for a GUID or a multihash", input.Excerpt(s))
 	}
-	if m, err := multihash.FromB58String(s); err == nil && !isEmpty(m) {
+	if m, err := multihash.FromB58String(s); err == nil && !isShort(m) {
 		return GUIDFromMultihash(m), nil
 	}
 	return GUID{}, fmt.Errorf("%q is neither a GUID of 40 hex digits nor a SHA-256 nor a CID nor a multihash", s)
@@ -97,10 +97,14 @@ func isBareHash(s string) bool {
 	return false
 }
 
-// isEmpty reports whether m has an empty digest, as "11" in base58 does.
-func isEmpty(m multihash.Multihash) bool {
+// minDigest is the least number of bytes in the digest of a multihash outside a CID.
+const minDigest = 8
+
+// isShort reports whether m is likelier a name or the start of an ID. One such word in a few
+// hundred is a well-formed multihash.
+func isShort(m multihash.Multihash) bool {
 	d, err := multihash.Decode(m)
-	return err != nil || d.Length == 0
+	return err != nil || d.Length < minDigest
 }
 
 // GUIDFromBytes derives a GUID from an object's name or content. The GUID is the first 160 bits of

@@ -36,11 +36,18 @@ func TestParseGUIDAcceptsPastedForms(t *testing.T) {
 	}
 }
 
+func TestParseGUIDAcceptsShortestDigest(t *testing.T) {
+	t.Parallel()
+	if _, err := tapestry.ParseGUID("0008" + someID[:16]); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestParseGUIDRejectsInvalidText(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{
 		"", " ", "11", "0000", "nothing", "/ipfs/", "/ipfs/" + someCID + "/readme", "ipfs://" + someCID + "/readme", "https://example.com/" + someCID,
-		someCID + " " + someOld, someID[1:], "/ipns/" + someCID,
+		someCID + " " + someOld, someID[1:], "/ipns/" + someCID, "315e816b", "1202abcd", "0007" + someID[:14],
 	} {
 		if g, err := tapestry.ParseGUID(text); err == nil {
 			t.Errorf("%q is %v", text, g)
