@@ -82,14 +82,23 @@ func (t *Traversal) useObservation(p peer.ID) {
 		return
 	}
 	t.reachability.observedBy(p)
-	changed := t.own.markObserved(addrs.IP(seen.addr))
+	if t.own.markObserved(addrs.IP(seen.addr)) {
+		t.overlay.AddrsChanged()
+	}
+	t.useDialedAddr(p)
+}
+
+// useDialedAddr announces the public address at which the member p has dialed this host, if it has.
+// That is the only way to learn a port that is forwarded under another number.
+func (t *Traversal) useDialedAddr(p peer.ID) {
+	seen, _ := t.own.observationOf(p)
 	dialedUs := slices.ContainsFunc(t.host.ConnsToPeer(p), func(c network.Conn) bool {
 		return c.ID() == seen.conn && c.Stat().Direction == network.DirInbound && !t.paths.followsRelay(c)
 	})
-	if dialedUs && manet.IsPublicAddr(seen.addr) && t.cfg.Detect && !t.overlay.IsClient(t.host.ID()) && t.Reachability() != network.ReachabilityPrivate {
-		changed = t.setExternal(p, t.listenAddrsAt(addrs.IP(seen.addr), seen.addr[1].Value())) || changed
+	if !dialedUs || !manet.IsPublicAddr(seen.addr) || !t.cfg.Detect || t.overlay.IsClient(t.host.ID()) || t.Reachability() == network.ReachabilityPrivate {
+		return
 	}
-	if changed {
+	if t.setExternal(p, t.listenAddrsAt(addrs.IP(seen.addr), seen.addr[1].Value())) {
 		t.overlay.AddrsChanged()
 	}
 }

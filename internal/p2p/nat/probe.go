@@ -138,6 +138,7 @@ func (d *detector) probeAll(ctx context.Context, helpers []peer.ID, s scope, tim
 // probe asks p to dial this host back. A dial can take longer to fail than the timeout, so a helper
 // that is alive and has reported no success counts as having failed.
 func (d *detector) probe(parent context.Context, p peer.ID, s scope, timeout time.Duration) verdict {
+	d.useDialedAddr(p) // The observation that has prompted the probe may not have been used yet.
 	end := time.Now().Add(timeout)
 	ctx, cancel := context.WithDeadline(parent, end)
 	defer cancel()

@@ -3,12 +3,15 @@ package nat
 import (
 	"io"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 
 	"github.com/libp2p/go-libp2p"
+	"github.com/libp2p/go-libp2p/core/event"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/host/autonat"
 	"github.com/multiformats/go-multiaddr"
 
@@ -36,6 +39,30 @@ func TestQuickProbeFailureIsProvisionalResult(t *testing.T) {
 		}
 		if !tr.reachability.needsProbe(publicScope) {
 			t.Error("no thorough probe follows")
+		}
+	})
+}
+
+// A probe can begin as soon as an observation is stored.
+func TestProbeListsPortThatHelperHasDialed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net, jobs := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}), job.NewGroup()
+		defer jobs.Stop()
+		behindNAT := libp2p.AddrsFactory(func(all []multiaddr.Multiaddr) []multiaddr.Multiaddr {
+			return filter(all, func(a multiaddr.Multiaddr) bool { return addrs.IP(a).String() == "11.0.0.1" })
+		})
+		helper, h := net.Host(), net.Host(behindNAT)
+		if err := helper.Connect(t.Context(), peer.AddrInfo{ID: h.ID(), Addrs: h.Network().ListenAddresses()}); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		tr := NewTraversal(nodehost.New(h, "test"), starOverlay{h.ID()}, jobs, Config{Detect: true, NoPortMapping: true})
+		forwarded := multiaddr.StringCast("/ip4/11.0.0.1/udp/14160/quic-v1")
+		tr.own.remember(event.EvtPeerIdentificationCompleted{Peer: helper.ID(), Conn: h.Network().ConnsToPeer(helper.ID())[0], ObservedAddr: forwarded})
+		tr.reachability.probe(t.Context(), helper.ID(), publicScope, quickTimeout)
+		listed := tr.reachability.candidates(t.Context(), addrs.IP(forwarded))
+		if !slices.ContainsFunc(listed, func(a string) bool { return strings.Contains(a, "/14160") }) {
+			t.Errorf("the helper is to dial %v", listed)
 		}
 	})
 }
