@@ -47,7 +47,7 @@ func TestRedirectAvoidsStoreThatRefusesTheFile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const page, login = "200 X\r\nContent-Type: text/html\r\nEtag: front", "302 X\r\nLocation: /login?next="
-		const generated = "200 X\r\nContent-Type: text/html\r\nServer: x"
+		const generated = "200 X\r\nContent-Type: text/html\r\nConnection: close"
 		w := newStoreWorld(t, 1, 1)
 		w.withOrigin(0, "http://origin")
 		w.register(0, "a", "./kept", "./file", "./index.html", "./doc.html")

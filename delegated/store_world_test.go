@@ -146,7 +146,10 @@ func (w *storeWorld) dial(ctx context.Context, address string) (net.Conn, error)
 				head = w.respond(r)
 			}
 			w.mu.Unlock()
-			fmt.Fprintf(far, "HTTP/1.1 %s\r\nContent-Length: 0\r\n\r\n", head)
+			if !strings.Contains(head, "Connection: close") {
+				head += "\r\nContent-Length: 0"
+			}
+			fmt.Fprintf(far, "HTTP/1.1 %s\r\n\r\n", head)
 		}
 	}()
 	return near, nil

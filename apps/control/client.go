@@ -39,8 +39,8 @@ func NewClient(path string, timeout time.Duration) *Client {
 
 // Publish asks the daemon to publish files.
 //
-// A request with exclusions uses an operation of its own, because a daemon of release 0.10.0 ignores
-// the unknown fields of a PublishRequest, and would publish the excluded files.
+// A request with exclusions uses an operation of its own, because a daemon of release 0.10.0
+// ignores the unknown fields of a PublishRequest, and would publish the excluded files.
 func (c *Client) Publish(ctx context.Context, q PublishRequest) (PublishReply, error) {
 	name := "publish"
 	for _, patterns := range q.Exclude { // unordered: any pattern selects the operation

@@ -14,7 +14,7 @@ import (
 type stallingAPI struct{ API }
 
 func (stallingAPI) AwaitStall(ctx context.Context) error {
-	if job.Sleep(ctx, time.Minute) {
+	if job.Sleep(ctx, time.Minute) { // bubble: the calling test's
 		return errors.New("stalled")
 	}
 	return nil

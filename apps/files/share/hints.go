@@ -22,7 +22,8 @@ import (
 )
 
 const (
-	// hintsApp is the application of the streams and messages that carry hints (docs/protocol/folders.md).
+	// hintsApp is the application of the streams and messages that carry hints
+	// (docs/protocol/folders.md).
 	hintsApp tapestry.AppID = "folder/hints"
 	// wantTimes is the flag of a request for modification times.
 	wantTimes = 1

@@ -17,7 +17,8 @@ import (
 //     What succeeds directly does not time out.
 //  2. No server sees a credential that the client would not have sent it directly.
 //  3. What has succeeded also succeeds in an outage, as far as docs/guides/packages.md promises.
-//  4. A file that is not personal leaves the origin once, or once per lifetime if it has no validator.
+//  4. A file that is not personal leaves the origin once, or once per lifetime if it has no
+//     validator.
 //  5. Nothing is clearly slower, or takes more copies, than with a release (releases_test.go).
 //  6. Clients that the origin refuses do not wait for each other.
 
