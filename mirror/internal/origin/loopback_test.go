@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 )
@@ -121,16 +122,22 @@ func TestUnansweredLookupIsNotRepeated(t *testing.T) {
 	defer c.Close()
 	usual := net.DefaultResolver
 	defer func() { net.DefaultResolver = usual }()
+	dialed := make(chan struct{})
+	noteDial := sync.OnceFunc(func() { close(dialed) })
 	for _, isRepeat := range []bool{false, true} {
 		net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			if isRepeat {
 				t.Error("the name is looked up again")
 			}
+			noteDial()
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}}
 		if c.resolvesToLoopback(t.Context(), "outside.example") {
 			t.Error("a name without an address counts as loopback")
+		}
+		if c.unresolved.Has("outside.example") {
+			<-dialed // The lookup goes on in the background, and must have read its resolver.
 		}
 	}
 }
