@@ -57,6 +57,46 @@ func TestFileWithWrongDigestRightAfterDownload(t *testing.T) {
 	})
 }
 
+// distantOrigin responds after a round trip.
+type distantOrigin struct{ *registry }
+
+func (o distantOrigin) RoundTrip(q *http.Request) (*http.Response, error) {
+	if err := sleep(q, 100*time.Millisecond); err != nil {
+		return nil, err
+	}
+	return o.registry.RoundTrip(q)
+}
+
+// With a connection for each client, a crowd would delay the download until peers began their own.
+func TestCrowdSharesOneCheckOfItsCredential(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newRegistry()
+		data := layer(1, 100<<10)
+		origin.files["/file"] = data
+		origin.secret = "Bearer right"
+		m := cluster(t, 1, origin, func(_ int, cfg *mirror.Config) {
+			cfg.Origins = []string{"files.example"}
+			cfg.Transport = distantOrigin{origin}
+		})[0]
+		url := "/sha256/" + strings.TrimPrefix(digestOf(data), "sha256:") + "?from=https://files.example/file"
+		var clients sync.WaitGroup
+		for range 50 {
+			clients.Go(func() { checkBody(t, "the right token", m.request(url, origin.secret), data) })
+			clients.Go(func() {
+				if w := m.request(url, "Bearer wrong"); w.Code != http.StatusUnauthorized {
+					t.Errorf("the wrong token: status %d, want 401", w.Code)
+				}
+			})
+		}
+		clients.Wait()
+		origin.set(func() {
+			if n := origin.asked["HEAD /file"] + origin.asked["GET /file"]; n > 10 {
+				t.Errorf("100 clients have caused %d requests, want at most 10", n)
+			}
+		})
+	})
+}
+
 func TestCacheKeepsFilesOfUser(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

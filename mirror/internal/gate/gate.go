@@ -108,10 +108,11 @@ type Gate struct {
 	calls    counter[string]    // in flight, by host
 	backlog  counter[string]    // the cost of unfinished classifications, by host
 	serving  counter[clientKey] // requests for content in progress
+	queries  flights[queryKey, Result]
+	checks   flights[checkKey, Consent]
 
 	mu          sync.Mutex
-	queries     map[queryKey]*call[Result] // in flight
-	classifying map[string]chan struct{}   // by scope: closed when its last classification has ended
+	classifying map[string]chan struct{} // by scope: closed when its last classification has ended
 	confirming  map[contentKey]bool
 }
 
@@ -146,7 +147,6 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 		unsaved:     lru.MustNew[subject, time.Time](maxEntries),
 		saveFailed:  job.NewSignal(),
 		deriving:    job.NewMutex(),
-		queries:     map[queryKey]*call[Result]{},
 		classifying: map[string]chan struct{}{},
 		confirming:  map[contentKey]bool{},
 	}

@@ -73,6 +73,35 @@ func start[T any](g *Gate, host string, size int, f func(context.Context) (T, er
 	return c
 }
 
+// joinWindow is the age up to which a call in flight is shared. An older one may be stuck.
+const joinWindow = 250 * time.Millisecond
+
+// flights lets identical requests share a call. The zero value is ready to use.
+type flights[K comparable, T any] struct {
+	mu    sync.Mutex
+	calls map[K]*call[T]
+}
+
+// join is like start, but joins the call for key if one has just been started.
+func (all *flights[K, T]) join(g *Gate, key K, host string, size int, f func(context.Context) (T, error)) *call[T] {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if c, ok := all.calls[key]; ok && time.Since(c.began) < joinWindow && c.join() {
+		return c
+	}
+	if all.calls == nil {
+		all.calls = map[K]*call[T]{}
+	}
+	all.calls[key] = start(g, host, size, func(ctx context.Context) (T, error) {
+		result, err := f(ctx)
+		all.mu.Lock()
+		defer all.mu.Unlock()
+		delete(all.calls, key)
+		return result, err
+	})
+	return all.calls[key]
+}
+
 // join adds a waiter. It returns false if the call has been canceled.
 func (c *call[T]) join() bool {
 	c.mu.Lock()

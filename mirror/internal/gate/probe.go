@@ -3,6 +3,7 @@ package gate
 import (
 	"context"
 	"crypto/sha256"
+	"fmt"
 	"io"
 	"maps"
 	"net/http"
@@ -13,14 +14,23 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 )
 
-// startCheck asks the origin for its consent, unless the request has already done so. The
-// caller becomes a waiter of the call.
+// checkKey has all that can change the outcome of a request for consent.
+type checkKey struct {
+	contentKey
+	url, header       string
+	remote, inherited bool
+	pulled            time.Time
+}
+
+// startCheck asks the origin for its consent, unless the request or an identical one has already
+// done so. The caller becomes a waiter of the call.
 func (r *request) startCheck() *call[Consent] {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.check == nil || !r.check.join() {
 		fresh, reused := r.freshness()
-		r.check = start(r.gate, r.Host, 0, func(ctx context.Context) (consent Consent, err error) {
+		key := checkKey{r.contentKey(r.Digest), r.URL, fmt.Sprint(r.Header), r.Remote, r.Consent != nil, r.pulled}
+		r.check = r.gate.checks.join(r.gate, key, r.Host, 0, func(ctx context.Context) (consent Consent, err error) {
 			sent := time.Now()
 			credential, err := r.gate.negotiate(r.Access, func(c origin.Credential) (err error) {
 				ctx := r.gate.withFreshness(ctx, r.Access, c, fresh)

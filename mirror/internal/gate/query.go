@@ -87,6 +87,7 @@ var ErrStored = errors.New("stored response")
 type queryKey struct {
 	responses.Key
 	client origin.Credential
+	remote bool
 }
 
 type seriesKey struct {
@@ -118,7 +119,7 @@ func (g *Gate) resolve(ctx context.Context, q Query) (Result, error) {
 	if g.stale.Has(q.series()) {
 		staleAfter = 0
 	}
-	c := g.joinQuery(q)
+	c := g.queries.join(g, queryKey{q.Key, q.Client, q.Remote}, q.Host, len(q.Key.Body), func(ctx context.Context) (Result, error) { return g.ask(ctx, q) })
 	result, stale, err := c.await(ctx, staleAfter, recall)
 	if found && staleAfter > 0 && errors.Is(err, origin.ErrUnreachable) {
 		// Other requests have failed, but this one has not been sent.
@@ -177,27 +178,6 @@ func (g *Gate) classified(ctx context.Context, q Query, r Result) Result {
 		}
 	}
 	return r
-}
-
-// joinWindow is the age up to which a query in flight is shared. An older one may be stuck.
-const joinWindow = 250 * time.Millisecond
-
-// joinQuery sends q to the origin, or joins an identical query that has just been sent.
-func (g *Gate) joinQuery(q Query) *call[Result] {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	key := queryKey{q.Key, q.Client}
-	if c, ok := g.queries[key]; ok && time.Since(c.began) < joinWindow && c.join() {
-		return c
-	}
-	g.queries[key] = start(g, q.Host, len(q.Key.Body), func(ctx context.Context) (Result, error) {
-		result, err := g.ask(ctx, q)
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		delete(g.queries, key)
-		return result, err
-	})
-	return g.queries[key]
 }
 
 // ask sends q to the origin, and records what its response shows.
