@@ -82,10 +82,10 @@ func DisableCompression() DialOption { return func(d *Dialer) { d.disableCompres
 // A Dialer connects to services by name. It is safe for concurrent use, and should be reused.
 //
 // For each service in use, a dialer watches the replicas, and measures the round-trip time (RTT) to
-// them. Replicas within 1.5 times the lowest RTT, plus a millisecond, count as equally
-// near. Each call goes to the less loaded of two random ones among them. Farther replicas take over
-// while the near ones are saturated, failing, unresponsive or shutting down, or while calls pile up
-// there. [tapestry.Node.RouteToObject] has the same policy.
+// them. Replicas within a few milliseconds of the lowest RTT count as equally near, and under load
+// those up to 1.5 times as far. Each call goes to the less loaded of two random ones among them.
+// Farther replicas take over while the near ones are saturated, failing, unresponsive or shutting
+// down, or while calls pile up there. [tapestry.Node.RouteToObject] has the same policy.
 type Dialer struct {
 	pickerSlot
 

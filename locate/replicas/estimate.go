@@ -57,6 +57,7 @@ type estimate struct {
 	timesFrom *Evidence     // nil if service is unknown
 	late      time.Duration // added by a backlog
 	lateFrom  *Evidence
+	queue     time.Duration // the wait for the calls in flight, if it serves one at a time
 
 	pause     time.Duration // after the latest refusal; 0 if it has served a call since
 	pauseEnds time.Time
@@ -117,6 +118,7 @@ func (s *State) estimate(e *estimate, c *Call) {
 // addTimes adds what the replica's service times and its backlog predict for the call.
 func (e *estimate) addTimes(c *Call) {
 	e.service, e.timesFrom = e.serviceTimes()
+	e.queue = e.work() - e.Latency
 	for _, from := range e.evidence(new([2]*Evidence)) {
 		late, risk := from.backlog.overdue(c.Now)
 		if late > e.late {
@@ -133,6 +135,16 @@ func (e *estimate) addTimes(c *Call) {
 	default: // The slow calls had more time than this one, so they were of another kind.
 		e.service, e.timesFrom, e.late, e.lateFrom = spread{}, nil, 0, nil
 	}
+}
+
+// work returns the time that the calls in flight take to serve. Single calls do not predict a
+// burst, and a first response says nothing about the rest of a connection. Such calls count as a
+// quarter of a round trip, so that a few stay at the nearest replica.
+func (e *estimate) work() time.Duration {
+	unknown := e.Latency / 4
+	each := max(e.service.fastest, cmp.Or(e.busyTime, unknown))
+	waiting := min(len(e.own.backlog.waits), e.inFlight)
+	return time.Duration(waiting)*each + time.Duration(e.inFlight-waiting)*max(each, unknown)
 }
 
 func (e *estimate) raiseLoss(loss float64, from *Evidence, cause Reason) {
@@ -168,12 +180,10 @@ func (e *estimate) losesMoreThan(other *estimate) bool {
 	return !isEquallyLikely(loss, other.loss)
 }
 
-// relieves reports whether e is slightly farther than best, by less than the call would wait there
-// if best served one call at a time. A burst has ended before its first call is overdue, so it must
-// spread without that evidence.
+// relieves reports whether e is slightly farther than best, by less than the call might wait there.
+// A burst has ended before its first call is overdue, so it must spread without that evidence.
 func (e *estimate) relieves(best *estimate) bool {
-	wait := time.Duration(best.inFlight)*best.service.fastest - best.Latency
-	return e.Match == best.Match && e.Latency <= min(best.Latency+wait, EstimateLimit(best.Latency))
+	return e.Match == best.Match && e.Latency <= min(best.Latency+best.queue, EstimateLimit(best.Latency))
 }
 
 // isOutrunBy reports whether the call would take clearly less time at other. The distances have

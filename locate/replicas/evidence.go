@@ -93,6 +93,9 @@ func (p *Picker[R]) Responded(r R, w Wait, now time.Time, isError bool) {
 			e.times.add(now, took, w.latency)
 		}
 	}
+	if s.inFlight >= minSamples && !isError {
+		s.busyTime = max(s.own.times.high, 1)
+	}
 	if isTested {
 		p.delay = min(p.delay+float64(took-p.replacedTime)/float64(p.replacedTime+timeMargin), 2*delayBurst)
 	}

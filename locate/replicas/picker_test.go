@@ -1,6 +1,7 @@
 package replicas
 
 import (
+	"cmp"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -37,8 +38,9 @@ func where(all []*model, keep func(*model) bool) []*model {
 	return slices.DeleteFunc(slices.Clone(all), func(m *model) bool { return !keep(m) })
 }
 
-// best returns the replicas that no other one beats. It does not depend on their order.
-func best(all []*model, now time.Time) []*model {
+// best returns the replicas that no other one beats and, for a call, those that relieve the nearest.
+// It does not depend on their order.
+func best(all []*model, now time.Time, forCall bool) []*model {
 	usable := where(all, func(m *model) bool { return m.up() && !m.back.After(now) })
 	if len(usable) == 0 {
 		usable = where(all, (*model).up)
@@ -49,7 +51,11 @@ func best(all []*model, now time.Time) []*model {
 			return o.Match > m.Match || (o.Match == m.Match && m.Latency > factor*o.Latency+1)
 		}
 		awaited := func(o *model) bool { return o.Match > m.Match && o.Connecting && now.Sub(o.Added) < 5 }
-		return !slices.ContainsFunc(usable, beats) && !slices.ContainsFunc(all, awaited)
+		nearest := slices.MinFunc(usable, func(a, b *model) int {
+			return cmp.Or(b.Match-a.Match, int(a.Latency-b.Latency), a.id-b.id)
+		})
+		relieves := forCall && m.Match == nearest.Match && m.Latency <= nearest.Latency/4*time.Duration(nearest.load)
+		return (relieves || !slices.ContainsFunc(usable, beats)) && !slices.ContainsFunc(all, awaited)
 	})
 }
 
@@ -83,7 +89,7 @@ func TestPickerAgreesWithModel(t *testing.T) {
 			m.Connecting = m.Down && rng.IntN(2) == 0
 			m.Added = now
 
-			active := best(p.Replicas, now)
+			active := best(p.Replicas, now, false)
 			p.Rank(now, func(a, b *model) int { return a.id - b.id })
 			healthy := Healthy(p.Replicas, now)
 			check("order of retries", slices.IsSortedFunc(healthy, func(a, b *model) int { return a.back.Compare(b.back) }))
@@ -95,9 +101,9 @@ func TestPickerAgreesWithModel(t *testing.T) {
 			eligible := func(m *model) bool { return m.id != step%8 }
 			want := best(where(p.Replicas, func(m *model) bool {
 				return eligible(m) && m.load < p.SpillAt && (m.Healthy(now) || m.Connecting)
-			}), now)
+			}), now, true)
 			if len(want) == 0 {
-				want = best(where(p.Replicas, eligible), now)
+				want = best(where(p.Replicas, eligible), now, true)
 			}
 			got, among := p.Pick(Call{Now: now}, rng, eligible)
 			check("candidates", among == len(want))
@@ -133,24 +139,36 @@ func TestBurstSpreadsToSlightlyFartherReplicas(t *testing.T) {
 	const ms = time.Millisecond
 	for _, c := range []struct {
 		near, far, service time.Duration
+		earlier            int  // the number of calls that have been in flight together
+		connections        bool // The calls of the burst wait for no response.
 		spreads            bool
 	}{
-		{20 * ms, 28 * ms, 50 * ms, true},
-		{100 * ms, 120 * ms, 50 * ms, true},
-		{100 * ms, 151 * ms, 50 * ms, true},
-		{100 * ms, 152 * ms, 50 * ms, false},
-		{110 * ms, 141 * ms, ms, false}, // These calls are in flight only because of the distance.
+		{20 * ms, 28 * ms, 50 * ms, 10, false, true},
+		{100 * ms, 120 * ms, 50 * ms, 10, false, true},
+		{100 * ms, 151 * ms, 50 * ms, 10, false, true},
+		{100 * ms, 152 * ms, 50 * ms, 10, false, false},
+		{110 * ms, 141 * ms, ms, 10, false, false}, // These are in flight only because of the distance.
+		{110 * ms, 141 * ms, ms, 10, true, true},
+		{110 * ms, 141 * ms, ms, 1, false, true}, // such as health checks
+		{110 * ms, 141 * ms, 0, 0, false, true},
 	} {
 		p, now, rng := newWeighted(100, 100), time.Unix(1e9, 0), rand.New(rand.NewPCG(1, 0))
 		near, far := p.Replicas[0], p.Replicas[1]
 		near.Latency, far.Latency = c.near, c.far
-		for range 10 {
-			near.own.times.add(now, c.near+c.service, c.near)
-			far.own.times.add(now, c.far+c.service, c.far)
+		for _, r := range p.Replicas {
+			r.inFlight = c.earlier
+			for range 10 * c.earlier {
+				p.Responded(r, r.Await(now, time.Second), now.Add(r.Latency+c.service), false)
+			}
+			r.inFlight = 0
 		}
 		for i := range 40 {
-			if r, _ := p.Pick(Call{Now: now}, rng, anyModel); i == 0 && r != near {
-				t.Errorf("%+v: a single call goes to the farther replica", c)
+			r, _ := p.Pick(Call{Now: now}, rng, anyModel)
+			if r != near && (i == 0 || (i < 4 && c.service <= ms)) {
+				t.Errorf("%+v: call %d goes to the farther replica", c, i+1)
+			}
+			if !c.connections {
+				r.Await(now, time.Second)
 			}
 		}
 		if want := map[bool]int{true: 20}[c.spreads]; far.InFlight() < want-1 || far.InFlight() > want {
