@@ -167,7 +167,10 @@ func (r *run) addPrimaries() {
 // addSpares finds sources for the chunks that all present ones lack, and gives up the items that
 // no server has. It returns false if a chunk is lacking only because no server responds.
 func (r *run) addSpares() bool {
-	tasks := r.queue.unavailable(r.sources)
+	available := func(t *task) bool {
+		return slices.ContainsFunc(r.sources, func(s *source) bool { return t.mayBeAt(s.server) })
+	}
+	tasks := slices.DeleteFunc(slices.Clone(r.queue.retry), available)
 	if len(tasks) == 0 {
 		return true
 	}
@@ -176,7 +179,7 @@ func (r *run) addSpares() bool {
 	}
 	candidates := append(r.upstream(), r.candidates()...)
 	for _, t := range tasks {
-		if t.removed || slices.ContainsFunc(r.sources, func(s *source) bool { return t.mayBeAt(s.server) }) {
+		if t.removed || available(t) {
 			continue
 		}
 		refused := slices.ContainsFunc(r.servers, func(s *server) bool { return !t.mayBeAt(s) }) && len(r.queue.items) > 1

@@ -179,14 +179,14 @@ func (s *server) usable() bool {
 
 // following reports whether the download's primary source is another downloader.
 func (r *run) following() bool {
-	return slices.ContainsFunc(r.sources, func(s *source) bool { return s.role == primary && s.server.member })
+	return slices.ContainsFunc(r.sources, func(s *source) bool { return s.role == primary && s.member })
 }
 
 // followPlan makes the predecessor the only primary source. It returns false if there is none.
 func (r *run) followPlan() bool {
 	upstream := r.upstream()
 	for _, s := range slices.Clone(r.sources) {
-		outdated := s.server.member && !slices.Contains(upstream, s.server)
+		outdated := s.member && !slices.Contains(upstream, s.server)
 		displaced := len(upstream) > 0 && s.role == primary && s.server != upstream[0]
 		if outdated || displaced {
 			r.disconnect(s.server)
@@ -220,8 +220,8 @@ func (r *run) checkCrowd() {
 		return
 	}
 	for _, s := range slices.Clone(r.sources) {
-		if s.server.member && !s.open && time.Since(s.began) > 4*raceTime(s.server.RTT) {
-			r.History.Failed(s.server.name())
+		if s.member && !s.open && time.Since(s.began) > 4*raceTime(s.RTT) {
+			r.History.Failed(s.name())
 			r.drop(s.server, ErrSlow)
 			r.crowd.unreachable++
 		}

@@ -189,14 +189,14 @@ func (r *run) result() Result {
 // remember records in the history how the sources have performed.
 func (r *run) remember() {
 	for _, s := range r.sources {
-		switch m := &s.server.meter; {
-		case s.server.member:
-		case !s.open && time.Since(s.began) > raceTime(s.server.RTT):
-			r.History.Failed(s.server.name())
-		case s.role == primary && s.server.sent > 0:
-			r.History.Succeeded(s.server.name())
-			if m.observed > raceTime(s.server.RTT) {
-				r.History.setRate(s.server.name(), m.rate())
+		switch {
+		case s.member:
+		case !s.open && time.Since(s.began) > raceTime(s.RTT):
+			r.History.Failed(s.name())
+		case s.role == primary && s.sent > 0:
+			r.History.Succeeded(s.name())
+			if s.meter.observed > raceTime(s.RTT) {
+				r.History.setRate(s.name(), s.meter.rate())
 			}
 		}
 	}

@@ -28,12 +28,13 @@ func (r *forwardRun) gather(first *link) error {
 		return ErrNoPeers
 	}
 	states := links[0].states
-	for _, l := range links {
+	links = slices.DeleteFunc(links, func(l *link) bool {
 		if !l.bulk {
 			l.cancel(errUnused)
 		}
-	}
-	if links = slices.DeleteFunc(links, func(l *link) bool { return !l.bulk }); len(links) == 0 {
+		return !l.bulk
+	})
+	if len(links) == 0 {
 		return ErrNoPeers
 	}
 	if err := r.resume(links[0], states); err != nil {

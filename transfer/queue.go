@@ -107,10 +107,9 @@ func (q *queue) assign(s *source, all []*source) {
 	if s.role == spare && slices.ContainsFunc(all, func(o *source) bool { return o.role != spare }) {
 		return
 	}
-	m := &s.server.meter
 	// Both sides of a race get the same chunks, so that none is late whoever loses.
 	q.hedge(s, all, func(o *source) bool {
-		return s.role == challenger || o.role == challenger || (peerPrice*peerPrice).beats(m.rate(), o.server.meter.rate())
+		return s.role == challenger || o.role == challenger || (peerPrice*peerPrice).beats(s.meter.rate(), o.meter.rate())
 	})
 	for hasCapacity() && q.item < len(q.items) && q.end != awaitingSize && q.hasRoom() {
 		t := q.push()
@@ -119,8 +118,8 @@ func (q *queue) assign(s *source, all []*source) {
 		}
 		q.retryIfOrphaned(t)
 	}
-	untested := m.total == 0 && s.inFlight == 0
-	q.hedge(s, all, func(o *source) bool { return untested || peerPrice.beats(m.rate(), o.server.meter.rate()) })
+	untested := s.meter.total == 0 && s.inFlight == 0
+	q.hedge(s, all, func(o *source) bool { return untested || peerPrice.beats(s.meter.rate(), o.meter.rate()) })
 }
 
 // hedge asks s for the chunks that only slower sources have been asked for, a while ago.
@@ -131,7 +130,7 @@ func (q *queue) hedge(s *source, all []*source, slower func(*source) bool) {
 	now := time.Now()
 	promising := func(a asked) bool {
 		racing := s.role == challenger || a.source.role == challenger
-		justAsked := !racing && now.Sub(a.at) < sampleTime+a.source.server.RTT
+		justAsked := !racing && now.Sub(a.at) < sampleTime+a.source.RTT
 		return a.source == s || justAsked || !slower(a.source)
 	}
 	for _, t := range q.tasks {
@@ -169,12 +168,7 @@ func (q *queue) push() *task {
 
 // stepBackward makes t the task for the chunk that ends at q.end.
 func (q *queue) stepBackward(t *task, item Item) {
-	if q.end == 0 {
-		q.end = item.Offset
-	}
-	if q.end == 0 {
-		q.end = item.Size
-	}
+	q.end = cmp.Or(q.end, item.Offset, item.Size)
 	if q.end == 0 {
 		q.end = awaitingSize
 	} else {
@@ -214,7 +208,7 @@ func (q *queue) received(s *source, t *task, c *chunk) {
 			a.source.overtaken = true
 		}
 	}
-	if c.received.Sub(sent) < targetDelay+s.server.RTT {
+	if c.received.Sub(sent) < targetDelay+s.RTT {
 		s.window = min(s.window+t.cost, maxWindow)
 	} else {
 		s.window = max(s.window-t.cost, minWindow)
@@ -275,16 +269,6 @@ func (q *queue) discardPatches(tasks ...*task) {
 			q.retryIfOrphaned(t)
 		}
 	}
-}
-
-// unavailable returns the tasks that all sources lack.
-func (q *queue) unavailable(sources []*source) (tasks []*task) {
-	for _, t := range q.retry {
-		if !slices.ContainsFunc(sources, func(s *source) bool { return t.mayBeAt(s.server) }) {
-			tasks = append(tasks, t)
-		}
-	}
-	return tasks
 }
 
 // skip gives up an item.

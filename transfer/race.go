@@ -22,11 +22,11 @@ type race struct {
 func (r *run) dropOvertaken() {
 	var best float64
 	for _, s := range r.sources {
-		best = max(best, s.server.meter.rate())
+		best = max(best, s.meter.rate())
 	}
 	for _, s := range slices.Clone(r.sources) {
-		if s.overtaken && !s.server.member && s.role == primary && peerPrice.beats(best, s.server.meter.rate()) {
-			r.History.setRate(s.server.name(), s.server.meter.rate())
+		if s.overtaken && !s.member && s.role == primary && peerPrice.beats(best, s.meter.rate()) {
+			r.History.setRate(s.name(), s.meter.rate())
 			r.drop(s.server, ErrSlow)
 		}
 		s.overtaken = false
@@ -37,13 +37,13 @@ func (r *run) dropOvertaken() {
 func (r *run) silent() bool {
 	limit := r.overall.horizon()
 	if len(r.sources) > 0 {
-		limit += startRTTs * r.sources[0].server.RTT
+		limit += startRTTs * r.sources[0].RTT
 	}
 	if r.following() { // The tracker decides who acts first.
 		limit = stallTimeout
 	}
 	// A download that its sink has blocked has not waited for any source.
-	waiting := func(s *source) bool { return !s.open || s.server.meter.silence >= limit/2 }
+	waiting := func(s *source) bool { return !s.open || s.meter.silence >= limit/2 }
 	return r.overall.silence >= limit && slices.ContainsFunc(r.sources, waiting)
 }
 
@@ -58,8 +58,8 @@ func (r *run) updateRace() {
 		r.endRace(0, 0, false)
 		return
 	}
-	duration := max(raceTime(challengers[len(challengers)-1].server.RTT), r.overall.horizon())
-	sends := func(s *source) bool { return s.server.meter.total > r.race.bytes[s.server] }
+	duration := max(raceTime(challengers[len(challengers)-1].RTT), r.overall.horizon())
+	sends := func(s *source) bool { return s.meter.total > r.race.bytes[s.server] }
 	switch {
 	case !r.race.started.IsZero():
 		if time.Since(r.race.started) >= duration {
@@ -93,7 +93,7 @@ func (r *run) beginRace() {
 		r.enter(next, r.outlasts)
 	case r.following():
 		r.raceInCrowd(next, incumbent.server)
-	case time.Since(incumbent.began) >= raceTime(incumbent.server.RTT) && r.overall.total > 0:
+	case time.Since(incumbent.began) >= raceTime(incumbent.RTT) && r.overall.total > 0:
 		r.challenge(next, incumbent.server)
 	}
 }
@@ -165,11 +165,11 @@ func (r *run) addChallenger(race *race, s *server) {
 // judge keeps the best challenger if it has beaten each primary source, and ends the race.
 func (r *run) judge() {
 	rate := func(s *source) float64 {
-		return float64(s.server.meter.total-r.race.bytes[s.server]) / time.Since(r.race.started).Seconds()
+		return float64(s.meter.total-r.race.bytes[s.server]) / time.Since(r.race.started).Seconds()
 	}
 	byRate := func(a, b *source) int { return cmp.Compare(rate(a), rate(b)) }
 	best := slices.MaxFunc(r.withRole(challenger), byRate)
-	r.History.setRate(best.server.name(), rate(best))
+	r.History.setRate(best.name(), rate(best))
 	primaries := r.withRole(primary)
 	won := len(primaries) == 0
 	var incumbentRate float64
@@ -188,8 +188,8 @@ func (r *run) judge() {
 		best.role = primary
 		// Equal servers that send in bursts win in turn. If each displaced the other, with its partial
 		// chunk, the download would never advance.
-		displaces := rate(best) > r.race.before && !errors.Is(best.server.err, ErrSlow)
-		best.server.err = nil
+		displaces := rate(best) > r.race.before && !errors.Is(best.err, ErrSlow)
+		best.err = nil
 		for _, s := range r.withRole(primary) {
 			if s != best && displaces { // Otherwise they are needed too.
 				r.drop(s.server, ErrSlow)
@@ -202,7 +202,7 @@ func (r *run) judge() {
 // endRace disconnects the remaining challengers.
 func (r *run) endRace(incumbentRate, challengerRate float64, won bool) {
 	for _, s := range r.withRole(challenger) {
-		policy.Report(&s.server.State, time.Now(), replicas.Failure) // Another one races next.
+		policy.Report(&s.State, time.Now(), replicas.Failure) // Another one races next.
 		r.disconnect(s.server)
 	}
 	switch {

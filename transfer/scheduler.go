@@ -26,12 +26,11 @@ type scheduler struct {
 	write func(item int, c *chunk) error
 
 	sources   []*source
-	progress  time.Time // when a chunk was last written, or a server was added for lack of one
 	lastWrite time.Time // when a chunk was last written
 }
 
 func newScheduler(ctx context.Context, q *queue) *scheduler {
-	return &scheduler{ctx: ctx, queue: q, events: make(chan event, 256), wake: job.NewSignal(), progress: time.Now()}
+	return &scheduler{ctx: ctx, queue: q, events: make(chan event, 256), wake: job.NewSignal()}
 }
 
 // use starts to download from a server.
@@ -100,7 +99,7 @@ func (r *scheduler) addWait(d time.Duration) {
 
 func (r *scheduler) sample() {
 	for _, s := range r.sources {
-		s.server.meter.sample(s.waited)
+		s.meter.sample(s.waited)
 		s.waited = 0
 	}
 }
@@ -112,13 +111,13 @@ func (r *scheduler) handle(e event) {
 	case e.task == nil && e.err == nil:
 		s.open = true
 	case e.err == nil:
-		s.server.failing = time.Time{}
+		s.failing = time.Time{}
 		e.chunk.from = s.server
 		r.queue.received(s, e.task, e.chunk)
-		if e.chunk.patched && s.server.prefiller.failed.Load() {
+		if e.chunk.patched && s.prefiller.failed.Load() {
 			r.queue.discardPatches(e.task)
 		}
-	case e.task != nil && errors.As(e.err, new(missingError)) && (len(r.queue.items) > 1 || s.server.member):
+	case e.task != nil && errors.As(e.err, new(missingError)) && (len(r.queue.items) > 1 || s.member):
 		r.queue.notAt(s, e.task)
 		r.wake.Notify()
 	case e.task != nil && errors.Is(e.err, ErrCorrupt):
@@ -155,8 +154,7 @@ func (r *scheduler) commit() error {
 		if c.from != nil {
 			c.from.sent += int64(len(c.data))
 		}
-		r.progress = time.Now()
-		r.lastWrite = r.progress
+		r.lastWrite = time.Now()
 	}
 }
 

@@ -51,7 +51,7 @@ const (
 
 // A source is one stream to a server.
 type source struct {
-	server   *server
+	*server
 	stop     context.CancelFunc
 	requests chan *task
 
@@ -136,7 +136,7 @@ func (s *source) run(ctx context.Context, dial func(context.Context) (Conn, erro
 			return
 		}
 		t := p.task
-		c, err := receiveWith(in, p.request, p.buf, func(c *chunk, from, to int) { s.server.arrived(t, c, from, to) })
+		c, err := receiveWith(in, p.request, p.buf, func(c *chunk, from, to int) { s.arrived(t, c, from, to) })
 		switch {
 		case errors.As(err, new(missingError)):
 			report(event{task: t, err: err})
@@ -162,10 +162,10 @@ func (s *source) send(ctx context.Context, stream Conn, sent chan<- pending) {
 	for out := bufio.NewWriter(stream); ; {
 		select {
 		case t := <-s.requests:
-			p := s.server.prefiller.prepare(t)
+			p := s.prefiller.prepare(t)
 			sent <- p
 			// The reader's timeout runs already, and must not include reading the next chunk's basis.
-			if p.request.writeTo(out) == nil && (len(s.requests) == 0 || s.server.prefiller != nil) {
+			if p.request.writeTo(out) == nil && (len(s.requests) == 0 || s.prefiller != nil) {
 				out.Flush()
 			}
 		case <-ctx.Done():
