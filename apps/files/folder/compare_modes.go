@@ -7,13 +7,9 @@ import (
 
 // A modePlanner adds to a plan how the modes of existing paths change.
 type modePlanner struct {
-	tree    *tree
-	plan    *plan
-	perms   *permissions
-	report  *reporter
-	hints   *Hints
-	guard   *guard
-	options Options
+	*permissions
+	guard  *guard
+	update bool // Options.Update
 }
 
 // fixedMode returns the mode for o, which has the content of e. Without [Options.Perms], a hint
@@ -28,12 +24,12 @@ func (m *modePlanner) fixedMode(o *occupant, e *Entry) fs.FileMode {
 	}
 	mask := m.hints.Mask(e.Path)
 	hasMoreReaders := mode&mask&e.access() != 0
-	hintApplies := m.options.Perms || mode != o.mode || hasMoreReaders
+	hintApplies := m.enforce || mode != o.mode || hasMoreReaders
 	if hintApplies && !(m.plan.occupied && m.hints.Disputed(e.Path)) {
 		mode &^= mask
 	}
-	if m.options.Perms {
-		mode |= m.grantable(e, ^mode) &^ m.perms.readOnlyMask(e, mode)
+	if m.enforce {
+		mode |= m.grantable(e, ^mode) &^ m.readOnlyMask(e, mode)
 		if e.Kind == File { // The special bits of a directory grant no privileges.
 			mode &^= fs.ModeSetuid | fs.ModeSetgid
 		}
@@ -43,7 +39,7 @@ func (m *modePlanner) fixedMode(o *occupant, e *Entry) fs.FileMode {
 
 // grantable returns those of the lacking permissions that [Options.Perms] gives to e.
 func (m *modePlanner) grantable(e *Entry, lacking fs.FileMode) fs.FileMode {
-	perm := lacking & m.perms.granted(e, m.perms.mask(e.Path))
+	perm := lacking & m.granted(e, m.mask(e.Path))
 	if perm != 0 && e.Kind == Dir && m.guard.protects(m.tree.osPath(e.Path)) != "" {
 		return 0
 	}
@@ -76,13 +72,13 @@ func (m *modePlanner) planTopMode(o *occupant, hasOtherContent bool) {
 		m.planMode(o, top)
 		if o.mode&^mode&dirAccess != 0 {
 			m.plan.private = true
-			delete(m.perms.withheld, "")
+			delete(m.withheld, "")
 		}
 	case o.mode&^mode&dirAccess != 0:
 		m.report.warn("the folder is private at its source, but %s has other content or users, so it keeps its mode, and only the new entries are private", m.tree.root.Name())
 	case mode&^o.mode != 0:
 		m.report.warn("%s is stricter than its source, but keeps its mode, because it has other content or users; chmod changes it", m.tree.root.Name())
-	case m.options.Update:
+	case m.update:
 		m.noteStricter(top, mode)
 	}
 }
@@ -94,7 +90,7 @@ func (m *modePlanner) planInheritedModes() {
 		if !hasExecutableBit || s.Kind != File || o == nil {
 			continue
 		}
-		perm := m.perms.ofFile(s.Entry)
+		perm := m.ofFile(s.Entry)
 		m.noteStricter(s.Entry, perm)
 		if o.path == s.Path && perm != o.mode.Perm() {
 			m.plan.newModes = append(m.plan.newModes, modeChange{o.path, o.mode, perm})

@@ -35,16 +35,14 @@ func (c *comparison) compareAlias(former, p string, entries []*Entry) error {
 	switch {
 	case err != nil:
 		return err
-	case c.selection.excludes(former):
+	case c.selection.excludes(former), !o.mode.IsDir() && !c.options.Force:
+		// With Delete alone, a file stays because it is protected.
 		c.plan.conflicts.add(former, false)
 		return nil
-	case !o.mode.IsDir() && c.options.Force: // With Delete alone, it stays because it is protected.
+	case !o.mode.IsDir():
 		o.forced = true
 		c.plan.deletions = append(c.plan.deletions, o)
 		c.report.Leftovers = slices.DeleteFunc(c.report.Leftovers, func(kept string) bool { return kept == former })
-		return nil
-	case !o.mode.IsDir():
-		c.plan.conflicts.add(former, false)
 		return nil
 	case !c.selection.listsDir(p):
 		c.plan.conflicts.add(former, false)

@@ -17,4 +17,4 @@ var (
 func Step() { testHookStep() }
 
 // Changed returns the change time that stamps use, or 0.
-func Changed(info fs.FileInfo) int64 { return inodeOf(info).changed }
+func Changed(info fs.FileInfo) int64 { return inodeOf(info).Changed }

@@ -10,6 +10,10 @@ import (
 // have several. An update replaces and deletes only what is in its history.
 type history []Entry
 
+func (h history) sort() {
+	slices.SortFunc(h, func(a, b Entry) int { return comparePaths(a.Path, b.Path) })
+}
+
 // at returns the distinct files and links that p has been, and whether it has been a directory.
 func (h history) at(p string) (entries []Entry, wasDir bool) {
 	i, _ := slices.BinarySearchFunc(h, p, func(e Entry, p string) int { return comparePaths(e.Path, p) })
@@ -123,7 +127,7 @@ func (h history) without(excludes func(string) bool) (rest, excluded history) {
 		}
 	}
 	if len(parents) > 0 {
-		slices.SortFunc(rest, func(a, b Entry) int { return comparePaths(a.Path, b.Path) })
+		rest.sort()
 	}
 	return rest, excluded
 }

@@ -14,7 +14,7 @@ func newTarget(ctx context.Context, v Version, options Options) (*Target, error)
 	if err != nil {
 		return nil, err
 	}
-	t := &Target{version: v, hints: hints, options: options, cancellation: &cancellation{ctx}}
+	t := &Target{version: v, hints: hints, options: options, ctx: ctx}
 	t.connect(m)
 	if len(v.Modes) == 0 && hasExecutableBit {
 		t.report.warn("no modes have arrived, so private files may be readable by others")
@@ -28,8 +28,9 @@ func newTarget(ctx context.Context, v Version, options Options) (*Target, error)
 // connect creates the parts that restore m. Each depends only on earlier ones.
 func (t *Target) connect(m *Manifest) {
 	options := t.options
-	t.tree = newTree(t.cancellation.err)
-	t.report = &reporter{canceled: t.cancellation.err}
+	canceled := func() error { return t.ctx.Err() }
+	t.tree = newTree(canceled)
+	t.report = &reporter{canceled: canceled}
 	t.selection = newSelection(m, options.Exclude, t.tree, t.report)
 	t.plan = newPlan()
 	t.readOnly = &readOnlyDirs{tree: t.tree, byPath: make(map[string]readOnlyState)}
@@ -49,10 +50,7 @@ func (t *Target) connect(m *Manifest) {
 		readOnly: t.readOnly, stamps: t.stamps, report: t.report,
 	}
 	t.metadata = &metadataWriter{tree: t.tree, selection: t.selection, readOnly: t.readOnly, stamps: t.stamps, report: t.report}
-	t.switcher = &switcher{
-		tree: t.tree, plan: t.plan, writer: t.writer, report: t.report,
-		respeller: &respeller{tree: t.tree, selection: t.selection, report: t.report},
-	}
+	t.switcher = &switcher{t.writer, &respeller{tree: t.tree, selection: t.selection, report: t.report}}
 }
 
 // newComparison creates the parts that make the plan. If the directory does not exist, h and g may
@@ -62,10 +60,8 @@ func (t *Target) newComparison(h history, g *guard) *comparison {
 		tree: t.tree, selection: t.selection, staging: t.staging, readOnly: t.readOnly, stamps: t.stamps,
 		perms: t.perms, report: t.report, options: t.options, record: t.recorder.record, history: h, guard: g,
 
-		plan: t.plan,
-		modes: &modePlanner{
-			tree: t.tree, plan: t.plan, perms: t.perms, report: t.report, hints: t.hints, guard: g, options: t.options,
-		},
+		plan:    t.plan,
+		modes:   &modePlanner{permissions: t.perms, guard: g, update: t.options.Update},
 		sources: &sourceFinder{tree: t.tree, plan: t.plan, history: h, public: map[string]bool{"": true}},
 
 		exact: t.options.Delete, linked: make(map[inode]bool), deleted: make(map[string]bool),

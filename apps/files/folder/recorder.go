@@ -65,7 +65,7 @@ func (rec *recorder) selectHistory(selected *selection) (h, excluded history, dr
 			dropped = true
 		}
 	}
-	slices.SortFunc(h, func(a, b Entry) int { return comparePaths(a.Path, b.Path) })
+	h.sort()
 	h, excluded = h.without(selected.excludes)
 	// An update says that the version belongs to a folder in the directory, but not to which.
 	unambiguous := rec.update && !r.Mixed && !dropped

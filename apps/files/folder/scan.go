@@ -215,7 +215,7 @@ func (s *scan) add(ctx context.Context, at position, d fs.DirEntry) error {
 	if d.IsDir() {
 		return s.addDir(ctx, at)
 	}
-	e := Entry{Path: at.path, Kind: File, Size: info.Size(), Executable: executable(info)}
+	e := Entry{Path: at.path, Kind: File, Size: info.Size(), Executable: info.Mode()&0o100 != 0}
 	if s.Visit != nil {
 		s.Visit(e, info)
 		return nil
@@ -295,5 +295,3 @@ func (s *scan) unlistableType(at position, d fs.DirEntry) string {
 	}
 	return "not a regular file"
 }
-
-func executable(info fs.FileInfo) bool { return info.Mode()&0o100 != 0 }

@@ -17,21 +17,17 @@ const (
 )
 
 // An inode identifies a file and its latest change. It is zero if the system does not report it.
-type inode struct {
-	number  uint64
-	changed int64 // ctime, in Unix nanoseconds
-}
+type inode filestat.Version
 
 func inodeOf(info fs.FileInfo) inode {
 	if !filestat.Exact { // An update must notice even the edits that restore the modification time.
 		return inode{}
 	}
-	v := filestat.VersionOf(info)
-	return inode{number: v.Number, changed: v.Changed}
+	return inode(filestat.VersionOf(info))
 }
 
 func (i inode) tick() time.Duration {
-	if i.changed%1e9 == 0 {
+	if i.Changed%1e9 == 0 {
 		return coarseTick
 	}
 	return fineTick
@@ -39,7 +35,7 @@ func (i inode) tick() time.Duration {
 
 // settled reports whether a write after now would show in the change time.
 func (i inode) settled(now time.Time) bool {
-	return i != inode{} && now.Sub(time.Unix(0, i.changed)).Abs() > i.tick()
+	return i != inode{} && now.Sub(time.Unix(0, i.Changed)).Abs() > i.tick()
 }
 
 // A stamp says that the file with a certain inode, size and times has a certain digest. It is a
@@ -48,7 +44,7 @@ type stamp [8]byte
 
 func stampOf(o *occupant, e *Entry) stamp {
 	b := append(make([]byte, 0, 64), e.SHA256[:]...)
-	for _, field := range [...]int64{int64(o.inode.number), o.inode.changed, o.modTime.UnixNano(), o.size} {
+	for _, field := range [...]int64{int64(o.inode.Number), o.inode.Changed, o.modTime.UnixNano(), o.size} {
 		b = binary.BigEndian.AppendUint64(b, uint64(field))
 	}
 	sum := sha256.Sum256(b)
@@ -60,7 +56,7 @@ func stampOf(o *occupant, e *Entry) stamp {
 type stampSet struct {
 	tree    *tree
 	current map[stamp]bool // false for the recorded stamps that this run has not seen
-	written time.Time      // of the latest call of addWritten
+	written time.Time      // of the latest stamp from stampWritten
 }
 
 // load starts the set from the result of an earlier run's encode.
@@ -95,21 +91,6 @@ func (s *stampSet) confirm(o *occupant, e *Entry) bool {
 	return known
 }
 
-// addRead records that o had the content of e in a read that began at the given time.
-func (s *stampSet) addRead(o *occupant, e *Entry, began time.Time) {
-	if o.inode.settled(began) {
-		s.current[stampOf(o, e)] = true
-	}
-}
-
-// addWritten records that o, which the restore has just changed, has the content of e.
-func (s *stampSet) addWritten(o *occupant, e *Entry) {
-	if o.inode.tick() == fineTick {
-		s.current[stampOf(o, e)] = true
-		s.written = time.Now()
-	}
-}
-
 // identify is like tree.read for an occupant that may equal e, but uses and adds stamps.
 func (s *stampSet) identify(o *occupant, e *Entry) error {
 	if e.Kind != File {
@@ -121,8 +102,8 @@ func (s *stampSet) identify(o *occupant, e *Entry) error {
 	}
 	began := time.Now()
 	err := s.tree.read(o)
-	if o.equals(*e) {
-		s.addRead(o, e, began)
+	if o.equals(*e) && o.inode.settled(began) {
+		s.current[stampOf(o, e)] = true
 	}
 	return err
 }
@@ -130,7 +111,8 @@ func (s *stampSet) identify(o *occupant, e *Entry) error {
 // stampWritten adds the stamp of an entry that has just been put in place. The stamp misses an edit
 // of the same size within that tick of the clock, which only Options.Checksum finds.
 func (s *stampSet) stampWritten(e *Entry) {
-	if o, err := s.tree.examine(e.Path); err == nil && e.Kind == File {
-		s.addWritten(o, e)
+	if o, err := s.tree.examine(e.Path); err == nil && e.Kind == File && o.inode.tick() == fineTick {
+		s.current[stampOf(o, e)] = true
+		s.written = time.Now()
 	}
 }

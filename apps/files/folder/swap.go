@@ -92,8 +92,8 @@ func (p *plan) forgetDetours(swaps []*swap, report *reporter) {
 
 // swap carries out w. The old entry stays unless the new one is complete.
 func (sw *switcher) swap(w *swap) error {
-	create := func() error { return sw.writer.createAll(slices.Values(w.steps)) }
-	remove := func() error { return sw.writer.deleteAll(w.outgoing()) }
+	create := func() error { return sw.createAll(slices.Values(w.steps)) }
+	remove := func() error { return sw.deleteAll(w.outgoing()) }
 	if w.detour == (detour{}) {
 		return create()
 	}
@@ -115,7 +115,7 @@ func (sw *switcher) swap(w *swap) error {
 	}
 	dir, name, err := sw.tree.cursor.parent(w.old.path, nil)
 	if err == nil {
-		err = sw.writer.takePlace(dir, w.old.path, func() error { return dir.Rename(path.Base(w.detour.to), name) })
+		err = sw.takePlace(dir, w.old.path, func() error { return dir.Rename(path.Base(w.detour.to), name) })
 	}
 	return sw.report.skip(w.old.path, err)
 }

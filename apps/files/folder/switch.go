@@ -2,6 +2,7 @@ package folder
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -25,7 +26,7 @@ func (t *Target) switchVersion() error {
 	if err := t.switcher.recheck(); err != nil {
 		return err
 	}
-	t.cancellation.ignore() // It is better to finish than to leave a mixture.
+	t.ctx = context.WithoutCancel(t.ctx) // It is better to finish than to leave a mixture.
 	s := newSchedule(t.plan, t.selection, t.tree)
 	t.plan.recordDetours(s.swaps)
 	if err := t.begin(); err != nil {
@@ -46,11 +47,8 @@ func (t *Target) switchVersion() error {
 
 // A switcher carries out the schedule of an update.
 type switcher struct {
-	tree      *tree
-	plan      *plan
-	writer    *writer
+	*writer
 	respeller *respeller
-	report    *reporter
 }
 
 // recheck returns a [*ConflictError] for what the user has written during the download. It reads
@@ -98,7 +96,7 @@ func (sw *switcher) appeared() (paths []string) {
 
 // carryOut changes the tree.
 func (sw *switcher) carryOut(s *schedule) error {
-	if err := sw.writer.deleteAll(slices.Concat(s.aliases, s.abandoned)); err != nil {
+	if err := sw.deleteAll(slices.Concat(s.aliases, s.abandoned)); err != nil {
 		return err
 	}
 	for _, former := range slices.Sorted(maps.Keys(s.spellings)) {
@@ -108,7 +106,7 @@ func (sw *switcher) carryOut(s *schedule) error {
 		}
 	}
 	for _, steps := range [][]step{s.additions, s.replacements} {
-		if err := sw.report.require(func() error { return sw.writer.createAll(slices.Values(steps)) }); err != nil {
+		if err := sw.report.require(func() error { return sw.createAll(slices.Values(steps)) }); err != nil {
 			return err
 		}
 	}
@@ -117,5 +115,5 @@ func (sw *switcher) carryOut(s *schedule) error {
 			return err
 		}
 	}
-	return sw.writer.deleteAll(s.deletions)
+	return sw.deleteAll(s.deletions)
 }

@@ -21,10 +21,10 @@ var testHookStep = func() {}
 //
 // Root, TempName and OpenBasis are safe for concurrent use. The other methods are not.
 type Target struct {
-	version      Version
-	hints        *Hints
-	options      Options
-	cancellation *cancellation
+	version Version
+	hints   *Hints
+	options Options
+	ctx     context.Context // not canceled once the restore must finish
 
 	tree      *tree
 	report    *reporter
@@ -39,14 +39,6 @@ type Target struct {
 	metadata  *metadataWriter
 	switcher  *switcher
 }
-
-// A cancellation follows the context of a restore up to the point from which it must finish.
-type cancellation struct{ ctx context.Context }
-
-func (c *cancellation) err() error { return c.ctx.Err() }
-
-// ignore makes err return nil from now on.
-func (c *cancellation) ignore() { c.ctx = context.WithoutCancel(c.ctx) }
 
 // Missing returns the files that must still be fetched, in canonical order: one for each distinct
 // SHA256, and none of size 0.
