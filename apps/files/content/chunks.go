@@ -76,7 +76,8 @@ func (s *states) read(i Item) error {
 	if err != nil {
 		return err
 	}
-	if i.hashed.set(now.Changed(), now.GUID == i.GUID); now.GUID != i.GUID {
+	i.hashed.record(now.Changed(), Inode{}, now.GUID == i.GUID)
+	if now.GUID != i.GUID {
 		return errChanged
 	}
 	s.known.Store(now.states.known.Load())

@@ -62,10 +62,7 @@ func (h *hashed) result(info fs.FileInfo) (right, known bool) {
 	return h.right, h.at.Equal(info.ModTime()) && h.seen == InodeOf(info)
 }
 
-// set is like record for a file whose inode is not known.
-func (h *hashed) set(at time.Time, right bool) { h.record(at, Inode{}, right) }
-
-// record stores the result of hashing the file.
+// record stores the result of hashing the file. seen is zero if its inode is not known.
 func (h *hashed) record(at time.Time, seen Inode, right bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -75,10 +75,7 @@ func (i Item) CID() string {
 	if i.SHA256 == nil {
 		return ""
 	}
-	hash, err := multihash.Encode(i.SHA256, multihash.SHA2_256)
-	if err != nil {
-		return ""
-	}
+	hash, _ := multihash.Encode(i.SHA256, multihash.SHA2_256) // It never fails.
 	return cid.NewCidV1(cid.Raw, hash).String()
 }
 
@@ -188,11 +185,13 @@ type Shelf struct {
 // maxSearched is the number of equal files up to which a search saves the memory of a map.
 const maxSearched = 8
 
-// Put adds item to the shelf. Other files with the same bytes stay.
-func (s *Shelf) Put(item Item) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.put(item)
+// Put adds items to the shelf. Other files with the same bytes stay.
+func (s *Shelf) Put(items ...Item) {
+	for _, item := range items { // Readers need not wait for a large batch.
+		s.mu.Lock()
+		s.put(item)
+		s.mu.Unlock()
+	}
 }
 
 func (s *Shelf) put(item Item) {

@@ -2,6 +2,7 @@ package delta
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/base/shastate"
@@ -50,13 +51,8 @@ func (f *file) divide() {
 func (f *file) last() *chunk { return f.chunks[len(f.chunks)-1] }
 
 // lacking returns the chunks that are not held.
-func (f *file) lacking() (chunks []*chunk) {
-	for _, c := range f.chunks {
-		if !c.held {
-			chunks = append(chunks, c)
-		}
-	}
-	return chunks
+func (f *file) lacking() []*chunk {
+	return slices.DeleteFunc(slices.Clone(f.chunks), func(c *chunk) bool { return c.held })
 }
 
 func (c *chunk) request(kind byte) request {

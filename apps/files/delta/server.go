@@ -38,8 +38,8 @@ func NewServer(store transfer.Store) *Server {
 }
 
 // Deliver implements [tapestry.Handler]. The protocol has no messages.
-func (*Server) Deliver(context.Context, tapestry.Message) ([]byte, error) {
-	return nil, errors.New("this application uses only streams")
+func (*Server) Deliver(ctx context.Context, m tapestry.Message) ([]byte, error) {
+	return transfer.Server{}.Deliver(ctx, m)
 }
 
 // Stream implements [tapestry.StreamHandler].

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -122,7 +121,7 @@ func readStatus(in *bufio.Reader, want byte) error {
 			if err != nil {
 				return err
 			}
-			if _, err := io.CopyN(io.Discard, in, int64(length)); err != nil {
+			if _, err := in.Discard(int(length)); err != nil {
 				return err
 			}
 			return errMissing

@@ -1,7 +1,6 @@
 package download
 
 import (
-	"bytes"
 	"encoding/binary"
 	"io"
 	"os"
@@ -45,14 +44,12 @@ func (p *part) write(f control.Frame) error {
 		p.trimmed = false
 		return nil
 	}
-	var b bytes.Buffer
-	_ = binary.Write(&b, binary.BigEndian, f.Checkpoint) // A buffer never fails.
-	if !p.trimmed {                                      // Unverified data may extend beyond the object.
+	if !p.trimmed { // Unverified data may extend beyond the object.
 		if err := p.Truncate(f.Size); err != nil {
 			return err
 		}
 	}
-	_, err := p.WriteAt(b.Bytes(), f.Size)
+	err := binary.Write(io.NewOffsetWriter(p, f.Size), binary.BigEndian, f.Checkpoint)
 	p.resumable, p.trimmed = p.resumable || err == nil, true
 	return err
 }

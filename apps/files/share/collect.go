@@ -130,10 +130,7 @@ func (c *collection) walk(ctx context.Context, path string, cache hashCache, sca
 
 // excludes reports whether the request has excluded the file name, or a directory above it.
 func (c *collection) excludes(name string) bool {
-	for !c.excluded[name] && name != filepath.Dir(name) {
-		name = filepath.Dir(name)
-	}
-	return c.excluded[name]
+	return slices.ContainsFunc(folder.Lineage(name), func(p string) bool { return c.excluded[p] })
 }
 
 // publishable rejects paths inside a daemon's state directory, even through symbolic links. That
@@ -146,12 +143,12 @@ func (s *Service) publishable(path string) error {
 	if err != nil {
 		return err
 	}
-	for ; !s.cfg.IsStateDir(dir); dir = filepath.Dir(dir) {
-		if dir == filepath.Dir(dir) {
-			return nil
+	for _, dir := range folder.Lineage(dir) {
+		if s.cfg.IsStateDir(dir) {
+			return fmt.Errorf("%s: not published, because %s is the state directory of a daemon and contains its private key", path, dir)
 		}
 	}
-	return fmt.Errorf("%s: not published, because %s is the state directory of a daemon and contains its private key", path, dir)
+	return nil
 }
 
 // osFS is an fs.FS that opens files by absolute path. It fails at once on a stalled disk.

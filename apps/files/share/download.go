@@ -59,7 +59,7 @@ func (s *Service) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, co
 // Download implements control.Downloader.
 func (s *Service) Download(ctx context.Context, q control.DownloadRequest, emit func(control.Frame) error) error {
 	if q.Share != nil && len(q.Share.Paths) != len(q.Items) {
-		return &control.Error{Code: control.BadRequest, Message: "request: want paths for each item to share"}
+		return control.Errorf(control.BadRequest, "request: want paths for each item to share")
 	}
 	q.Items = slices.Clone(q.Items)
 	done := make([]bool, len(q.Items))
@@ -92,13 +92,13 @@ func (s *Service) Download(ctx context.Context, q control.DownloadRequest, emit 
 		switch {
 		case failure == nil:
 		case s.leaving.Load(): // The client may resume after a restart.
-			return &control.Error{Code: control.NotJoined, Message: "the daemon is shutting down"}
+			return control.Errorf(control.NotJoined, "the daemon is shutting down")
 		case errors.Is(failure, tapestry.ErrNotJoined), ctx.Err() != nil:
 			return failure
 		case outage != nil: // The file is not missing; its servers are away.
 			return outage
 		case !q.Folder.IsZero() && control.CodeOf(failure) == control.NotFound:
-			frame.Failed = &control.Error{Code: control.NotFound, Message: "no server has an intact copy"}
+			frame.Failed = control.Errorf(control.NotFound, "no server has an intact copy")
 		default:
 			frame.Failed = &control.Error{Code: control.CodeOf(failure), Message: failure.Error()}
 		}

@@ -35,7 +35,7 @@ func (s *Service) Sources(ctx context.Context, q control.SourcesRequest) (contro
 	if len(servers) == 0 && brief.Err() != nil {
 		servers = content.LocalServersFirst(s.node, q.GUID)(ctx)
 	}
-	servers = slices.DeleteFunc(servers, func(r tapestry.Replica) bool { return r.ID == s.node.ID() })
+	servers = slices.DeleteFunc(servers, s.isSelf)
 	if q.Folder {
 		servers = s.downloads.remember(q.GUID, servers)
 	}

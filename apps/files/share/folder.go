@@ -228,9 +228,7 @@ func (s *Service) addUnannounced(ctx context.Context, items []content.Item, know
 		return err
 	}
 	s.watch.set(added, unannounced)
-	for _, item := range changed {
-		s.index.Put(item)
-	}
+	s.index.Put(changed...)
 	s.watch.advance(1)
 	return s.retire(ctx, known, items)
 }
@@ -319,9 +317,6 @@ func (s *Service) reserveManifest(ctx context.Context, sh *sharedFolder, size in
 
 // stillServed returns the entries that d skips, but that another share or publish request serves.
 func (s *Service) stillServed(d *draft) (paths []string) {
-	if len(d.Skipped) == 0 {
-		return nil
-	}
 	for _, sh := range s.shares.all() {
 		if sh.Resolved != d.record.Resolved {
 			continue

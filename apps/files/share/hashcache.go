@@ -19,12 +19,11 @@ func (l listing) sort() {
 	slices.SortFunc(l, func(a, b content.Item) int { return strings.Compare(a.Name, b.Name) })
 }
 
-func (l listing) search(name string) int {
-	return sort.Search(len(l), func(i int) bool { return l[i].Name >= name })
-}
-
 // named returns the versions that were published under a path.
-func (l listing) named(name string) listing { return l[l.search(name):].leading(name) }
+func (l listing) named(name string) listing {
+	first := sort.Search(len(l), func(i int) bool { return l[i].Name >= name })
+	return l[first:].leading(name)
+}
 
 // leading returns the items at the start of l that have the given name.
 func (l listing) leading(name string) listing {

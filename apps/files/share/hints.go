@@ -8,7 +8,6 @@ import (
 	"io"
 	"io/fs"
 	"iter"
-	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -105,7 +104,7 @@ func (s *Service) localHints(ctx context.Context, q control.HintsRequest) (h con
 // directory above it, or one in between, cannot be entered. Others, such as a home, do not count.
 func (s *Service) barred(ctx context.Context, name string) (read fs.FileMode) {
 	var search fs.FileMode
-	for dir := filepath.Dir(name); dir != name; name, dir = dir, filepath.Dir(dir) {
+	for _, dir := range folder.Lineage(name)[1:] {
 		if info, err := (osFS{}).Stat(dir); err == nil {
 			search |= 0o011 &^ info.Mode()
 		}
@@ -167,7 +166,7 @@ func (s *Service) hintServers(ctx context.Context, g tapestry.GUID) iter.Seq2[ta
 
 // askHints is a hintClient. A server that refuses the request counts as one that has no hints.
 func (s *Service) askHints(ctx context.Context, q control.HintsRequest, server tapestry.Replica, received *atomic.Int64) (control.Hints, error) {
-	if server.ID == s.node.ID() {
+	if s.isSelf(server) {
 		return s.localHints(ctx, q), nil
 	}
 	h, err := s.askRemote(ctx, q, server, received)

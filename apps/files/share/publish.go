@@ -103,9 +103,7 @@ func (s *Service) publishItems(ctx context.Context, items []content.Item, known 
 			return control.PublishReply{}, err
 		}
 	}
-	for _, item := range changed {
-		s.index.Put(item)
-	}
+	s.index.Put(changed...)
 	s.watch.advance(1)
 	retired := s.retire(ctx, known, items)
 	if !hasJoined {

@@ -23,6 +23,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -121,9 +122,7 @@ func (s *Service) restoreIndex(ctx context.Context) error {
 			lost = append(lost, g)
 			continue
 		}
-		for _, item := range known[g] {
-			s.index.Put(item)
-		}
+		s.index.Put(known[g]...)
 		kept = append(kept, known[g][0])
 		delete(known, g)
 	}
@@ -142,10 +141,7 @@ func (s *Service) restoreIndex(ctx context.Context) error {
 		s.cfg.Log.Warn("found records of files that this node does not publish, because publishing failed or its key was lost: publish them again, or restore the key", "files", len(known))
 		return nil
 	}
-	var never []content.Item
-	for _, items := range known {
-		never = append(never, items...)
-	}
+	never := slices.Concat(slices.Collect(maps.Values(known))...)
 	return s.store.remove(ctx, never)
 }
 
@@ -162,9 +158,7 @@ func (s *Service) restoreSuspended(ctx context.Context, unpublished map[tapestry
 			obsolete = append(obsolete, g)
 			continue
 		}
-		for _, item := range unpublished[g] {
-			s.index.Put(item)
-		}
+		s.index.Put(unpublished[g]...)
 		s.watch.set([]tapestry.GUID{g}, state)
 		delete(unpublished, g)
 	}

@@ -50,11 +50,12 @@ func (d *downloads) remember(folder tapestry.GUID, servers []tapestry.Replica) [
 // serversOf returns a function that lists the other servers of a folder.
 func (s *Service) serversOf(folder tapestry.GUID) func(context.Context) []tapestry.Replica {
 	locate := content.LocalServersFirst(s.node, folder)
-	isSelf := func(r tapestry.Replica) bool { return r.ID == s.node.ID() }
 	return func(ctx context.Context) []tapestry.Replica {
-		return s.downloads.remember(folder, slices.DeleteFunc(locate(ctx), isSelf))
+		return s.downloads.remember(folder, slices.DeleteFunc(locate(ctx), s.isSelf))
 	}
 }
+
+func (s *Service) isSelf(r tapestry.Replica) bool { return r.ID == s.node.ID() }
 
 func idsOf(servers []tapestry.Replica) (ids []tapestry.ID) {
 	for _, r := range servers {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/apps/files/folder"
 	"github.com/tapestry-dolr/tapestry/internal/base/health"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
 	"github.com/tapestry-dolr/tapestry/internal/base/localpath"
 	"github.com/tapestry-dolr/tapestry/internal/base/statfs"
 )
@@ -40,36 +41,39 @@ var disks = stallGuard{probe: func(path string) { statfs.Space(path) }}
 type stallGuard struct {
 	probe func(path string) // blocks while the file system of path hangs
 
-	mu      sync.RWMutex
+	mu      sync.Mutex
 	blocked map[*operation]bool
 }
 
 // An operation is a use of one file.
 type operation struct {
-	path     string
-	began    time.Time
-	timeout  time.Duration
-	timer    *time.Timer
-	overdue  chan struct{} // closed when the operation first counts as blocked
-	announce sync.Once
+	path    string
+	began   time.Time
+	timeout time.Duration
+	timer   *time.Timer
+	overdue job.Signal // notified when the operation counts as blocked
 
 	// stallGuard.mu guards these.
 	culprit string // the stalled path
 	ended   bool
 }
 
-// begin starts to watch an operation, or fails if its path is stalled. The caller must call end.
-func (g *stallGuard) begin(path string, timeout time.Duration) (*operation, error) {
+// begin starts to watch an operation, for which the caller must call end. It returns nil if the
+// path is stalled, or too many others are.
+func (g *stallGuard) begin(path string, timeout time.Duration) *operation {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if len(g.culprits()) >= maxBlocked {
+		return nil
+	}
 	for op := range g.blocked { // unordered: any match will do
 		if localpath.Within(path, op.culprit) {
-			return nil, &fs.PathError{Op: "open", Path: path, Err: errStalled}
+			return nil
 		}
 	}
-	op := &operation{path: path, began: time.Now(), timeout: timeout, overdue: make(chan struct{})}
+	op := &operation{path: path, began: time.Now(), timeout: timeout, overdue: job.NewSignal()}
 	op.timer = time.AfterFunc(diagnoseAfter, func() { g.diagnose(op) })
-	return op, nil
+	return op
 }
 
 func (g *stallGuard) end(op *operation) {
@@ -112,19 +116,16 @@ func (g *stallGuard) blame(op *operation, path string) {
 	}
 	op.culprit = path
 	g.blocked[op] = true
-	op.announce.Do(func() { close(op.overdue) })
+	op.overdue.Notify()
 }
 
 // do returns the result of use, which reads up to size bytes of a file. If use is blocked, do
 // leaves it running, and returns errStalled.
 func (g *stallGuard) do(path string, size int64, use func() error) error {
 	stalled := &fs.PathError{Op: "open", Path: path, Err: errStalled}
-	if g.countBlocked() >= maxBlocked {
+	op := g.begin(path, fileTimeout+time.Duration(size/minReadRate)*time.Second)
+	if op == nil {
 		return stalled
-	}
-	op, err := g.begin(path, fileTimeout+time.Duration(size/minReadRate)*time.Second)
-	if err != nil {
-		return err
 	}
 	result := make(chan error, 1)
 	go func() {
@@ -140,12 +141,6 @@ func (g *stallGuard) do(path string, size int64, use func() error) error {
 	}
 }
 
-func (g *stallGuard) countBlocked() int {
-	g.mu.RLock()
-	defer g.mu.RUnlock()
-	return len(g.culprits())
-}
-
 // culprits returns the stalled paths. The caller holds g.mu.
 func (g *stallGuard) culprits() map[string]bool {
 	paths := map[string]bool{}
@@ -157,8 +152,8 @@ func (g *stallGuard) culprits() map[string]bool {
 
 // conditions returns a condition for each stalled path.
 func (g *stallGuard) conditions() (all []health.Condition) {
-	g.mu.RLock()
-	defer g.mu.RUnlock()
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	for _, path := range slices.Sorted(maps.Keys(g.culprits())) {
 		all = append(all, health.Condition{
 			Kind: "disk_stalled", Subject: path, Severity: health.Error,

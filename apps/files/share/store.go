@@ -72,12 +72,15 @@ func (f fileRecord) path(key datastore.Key) string {
 }
 
 func newStore(ds datastore.Batching, network, stateDir string) *store {
+	part := func(name string) datastore.Batching {
+		return namespace.Wrap(ds, datastore.NewKey("/daemon/"+network+"/"+name))
+	}
 	return &store{
-		records:  namespace.Wrap(ds, datastore.NewKey("/daemon/"+network+"/files")),
-		marks:    namespace.Wrap(ds, datastore.NewKey("/daemon/"+network+"/suspended")),
-		shares:   namespace.Wrap(ds, datastore.NewKey("/daemon/"+network+"/shares")),
-		mounts:   namespace.Wrap(ds, datastore.NewKey("/daemon/"+network+"/mounts")),
-		roots:    namespace.Wrap(ds, datastore.NewKey("/daemon/"+network+"/roots")),
+		records:  part("files"),
+		marks:    part("suspended"),
+		shares:   part("shares"),
+		mounts:   part("mounts"),
+		roots:    part("roots"),
 		stateDir: stateDir,
 	}
 }
@@ -113,11 +116,9 @@ func (s *store) replace(ctx context.Context, old, remaining []content.Item) erro
 	}
 	var items []content.Item
 	for _, i := range remaining {
-		if perObject[i.GUID] {
-			items = append(items, i)
+		if !perObject[i.GUID] {
+			continue
 		}
-	}
-	for n, i := range items {
 		// Changed may be the time at which the file was found to differ. Unless the file is known to
 		// match, store no time, so that it is hashed after a restart.
 		changed := i.Changed()
@@ -125,7 +126,7 @@ func (s *store) replace(ctx context.Context, old, remaining []content.Item) erro
 		if inode == (content.Inode{}) {
 			changed = time.Time{}
 		}
-		items[n] = snapshot(osFS{}, i, changed, inode) // a copy that checks cannot change
+		items = append(items, snapshot(osFS{}, i, changed, inode)) // a copy that checks cannot change
 	}
 	return commit(ctx, s.records, func(b datastore.Batch) error {
 		for _, i := range old {
