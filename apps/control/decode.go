@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/apps/tunnel"
 	"github.com/tapestry-dolr/tapestry/internal/base/input"
@@ -18,23 +19,18 @@ const maxShortValues = 100_000
 // list of 32 short numbers.
 const maxDownloadValues = 128 * MaxDownloadItems
 
-// A contextFunc derives the context of an operation from its request.
-type contextFunc func(*http.Request) (context.Context, context.CancelFunc, error)
+// A contextFunc derives the context of an operation from its request's context and timeout, which
+// is 0 if there is none.
+type contextFunc func(context.Context, time.Duration) (context.Context, context.CancelFunc)
 
-// operation returns a handler that decodes a request of at most limit bytes, and calls serve. That
-// returns an error only if it has not responded.
-func operation[Q any](limit int, contextOf contextFunc, serve func(context.Context, http.ResponseWriter, *http.Request, Q) error) http.HandlerFunc {
+// handler returns a handler that calls serve, and responds with its error, if any.
+func handler(contextOf contextFunc, serve func(context.Context, http.ResponseWriter, *http.Request) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel, err := contextOf(r)
-		if err != nil {
-			writeError(w, err)
-			return
-		}
-		defer cancel()
-		var q Q
-		err = decodeRequest(w, r, limit, &q)
+		timeout, err := timeoutOf(r)
 		if err == nil {
-			err = serve(ctx, w, r, q)
+			ctx, cancel := contextOf(r.Context(), timeout)
+			defer cancel()
+			err = serve(ctx, w, r)
 		}
 		if err != nil {
 			writeError(w, err)
@@ -42,19 +38,29 @@ func operation[Q any](limit int, contextOf contextFunc, serve func(context.Conte
 	}
 }
 
+// operation returns a handler that decodes a request of at most limit bytes, and calls serve. That
+// returns an error only if it has not responded.
+func operation[Q any](limit int, contextOf contextFunc, serve func(context.Context, http.ResponseWriter, *http.Request, Q) error) http.HandlerFunc {
+	return handler(contextOf, func(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
+		var q Q
+		if err := decodeRequest(w, r, limit, &q); err != nil {
+			return err
+		}
+		return serve(ctx, w, r, q)
+	})
+}
+
 // decodeRequest reads a JSON body of at most limit bytes. It rejects unknown fields, so that an
 // option of a newer command is not ignored.
 func decodeRequest[Q any](w http.ResponseWriter, r *http.Request, limit int, q *Q) error {
 	limits := input.JSONLimits{Bytes: limit, Token: limit, Width: limit, Values: maxShortValues}
-	if _, ok := any(q).(*DownloadRequest); ok {
+	_, isDownload := any(q).(*DownloadRequest)
+	if isDownload {
 		limits.Width = MaxDownloadItems
 		limits.Values = maxDownloadValues
 	}
 	body := limits.Reader(http.MaxBytesReader(w, r.Body, int64(limit)))
-	strict := true
 	switch any(q).(type) {
-	case *DownloadRequest:
-		strict = false // Its options only make a download faster.
 	case *ExchangeRequest, *InviteRequest, *tunnel.ConnectSpec:
 		text := new(bytes.Buffer)
 		if err := json.NewDecoder(io.TeeReader(body, text)).Decode(new(base58Fields)); err != nil {
@@ -63,7 +69,7 @@ func decodeRequest[Q any](w http.ResponseWriter, r *http.Request, limit int, q *
 		body = text
 	}
 	d := json.NewDecoder(body)
-	if strict {
+	if !isDownload { // Its options only make a download faster.
 		d.DisallowUnknownFields()
 	}
 	if err := d.Decode(q); err != nil {

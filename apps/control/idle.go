@@ -3,24 +3,19 @@ package control
 import (
 	"context"
 	"errors"
-	"net/http"
 	"time"
 )
 
 type touchKey struct{}
 
 // idleContext is like requestContext, but the timeout restarts at each call of Touch.
-func idleContext(r *http.Request) (context.Context, context.CancelFunc, error) {
-	timeout, err := timeoutOf(r)
-	if err != nil {
-		return nil, nil, err
-	}
-	ctx, cancel := context.WithCancelCause(r.Context())
+func idleContext(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
 	if timeout == 0 {
-		return ctx, func() { cancel(nil) }, nil
+		return ctx, func() { cancel(nil) }
 	}
 	timer := time.AfterFunc(timeout, func() { cancel(Errorf(Timeout, "no data has arrived for %v", timeout)) })
-	return context.WithValue(ctx, touchKey{}, func() { timer.Reset(timeout) }), func() { timer.Stop(); cancel(nil) }, nil
+	return context.WithValue(ctx, touchKey{}, func() { timer.Reset(timeout) }), func() { timer.Stop(); cancel(nil) }
 }
 
 // Touch reports that a download is making progress, which restarts its timeout.

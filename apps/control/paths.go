@@ -163,12 +163,9 @@ type publishRequest struct {
 
 // MarshalJSON encodes the paths losslessly.
 func (q PublishRequest) MarshalJSON() ([]byte, error) {
-	sent := publishRequest{Paths: q.Paths, Exclude: q.Exclude, Include: q.Include}
+	sent := publishRequest{Paths: q.Paths, Bytes: map[int][]byte{}, Exclude: q.Exclude, Include: q.Include}
 	for i, path := range q.Paths {
 		if !utf8.ValidString(path) {
-			if sent.Bytes == nil {
-				sent.Bytes = map[int][]byte{}
-			}
 			sent.Bytes[i] = []byte(path)
 		}
 	}

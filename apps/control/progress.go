@@ -59,44 +59,28 @@ func requestProgress(r *http.Request) *http.Request {
 	}))
 }
 
-// progressWriter sends progress responses from its own goroutine, so that a client that has stopped
-// reading cannot block the operation.
-type progressWriter struct {
-	w      http.ResponseWriter
-	latest atomic.Pointer[Progress] // the newest unsent update, or nil
-}
-
 // startProgress returns a context that forwards progress to the client, if r opted in. end must be
 // called before the final response is written, and is idempotent.
 func startProgress(ctx context.Context, w http.ResponseWriter, r *http.Request) (_ context.Context, end func()) {
 	if r.Header.Get(progressHeader) == "" {
 		return ctx, func() {}
 	}
-	t, group := &progressWriter{w: w}, job.NewGroup()
-	group.Go(func() { t.run(group.Done()) })
-	return WithProgress(ctx, func(p Progress) { t.latest.Store(&p) }), group.Stop
-}
-
-func (t *progressWriter) run(done <-chan struct{}) {
-	ticker := time.Tick(progressInterval)
-	for {
-		select {
-		case <-ticker:
-			if p := t.latest.Swap(nil); p != nil {
-				t.send(*p)
+	var latest atomic.Pointer[Progress] // the newest unsent update, or nil
+	// A goroutine sends, so that a client that has stopped reading cannot block the operation.
+	group := job.NewGroup()
+	group.Go(func() {
+		for job.Sleep(group.Context(), progressInterval) {
+			if p := latest.Swap(nil); p != nil {
+				sendProgress(w, p)
 			}
-		case <-done:
-			return
 		}
-	}
+	})
+	return WithProgress(ctx, func(p Progress) { latest.Store(&p) }), group.Stop
 }
 
-func (t *progressWriter) send(p Progress) {
-	text, err := json.Marshal(p)
-	if err != nil {
-		return
-	}
-	t.w.Header().Set(progressHeader, string(text))
-	t.w.WriteHeader(http.StatusProcessing)
-	t.w.Header().Del(progressHeader)
+func sendProgress(w http.ResponseWriter, p *Progress) {
+	text, _ := json.Marshal(p) // Its fields always encode.
+	w.Header().Set(progressHeader, string(text))
+	w.WriteHeader(http.StatusProcessing)
+	w.Header().Del(progressHeader)
 }

@@ -81,8 +81,8 @@ func Serve(api API) http.Handler {
 		"pipe":     servePipe(api),
 	}
 	mux := http.NewServeMux()
-	for name, handler := range operations {
-		mux.Handle("POST /v1/"+name, handler)
+	for name, serve := range operations {
+		mux.Handle("POST /v1/"+name, serve)
 	}
 	mux.Handle("GET /v1/objects/{guid}", object(api))
 	return mux
@@ -104,52 +104,38 @@ func verb[Q, A any](limit int, do func(context.Context, Q) (A, error)) http.Hand
 
 // object returns the handler that serves a file's content.
 func object(api API) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel, err := idleContext(r)
-		if err != nil {
-			writeError(w, err)
-			return
-		}
-		defer cancel()
+	return handler(idleContext, func(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
 		g, err := tapestry.ParseID(r.PathValue("guid"))
 		if err != nil {
-			writeError(w, &Error{BadRequest, err.Error()})
-			return
+			return &Error{BadRequest, err.Error()}
 		}
 		ctx, end := startProgress(ctx, w, r)
 		defer end() // in case Fetch panics
 		body, got, err := api.Fetch(ctx, g)
 		end()
 		if err != nil {
-			writeError(w, explainIdle(ctx, err))
-			return
+			return explainIdle(ctx, err)
 		}
 		defer body.Close()
 		about, err := json.Marshal(got)
 		if err != nil {
-			writeError(w, err)
-			return
+			return err
 		}
 		w.Header().Set(fetchedHeader, string(about))
 		w.Header().Set("Content-Type", "application/octet-stream")
 		w.Header().Set("Content-Length", fmt.Sprint(got.Size))
 		// The header is sent, so a copy error cannot be reported. The client sees a short body.
 		_, _ = io.Copy(w, body)
-	}
+		return nil
+	})
 }
 
-// requestContext returns r's context, with the deadline from the Timeout header.
-func requestContext(r *http.Request) (context.Context, context.CancelFunc, error) {
-	d, err := timeoutOf(r)
-	if err != nil {
-		return nil, nil, err
+// requestContext is the contextFunc for which the timeout limits the whole operation.
+func requestContext(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if timeout == 0 {
+		return context.WithCancel(ctx)
 	}
-	if d == 0 {
-		ctx, cancel := context.WithCancel(r.Context())
-		return ctx, cancel, nil
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), d)
-	return ctx, cancel, nil
+	return context.WithTimeout(ctx, timeout)
 }
 
 // timeoutOf returns the value of r's Timeout header, or 0 if it has none.
