@@ -13,6 +13,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -33,20 +34,14 @@ func (c Config) IsFromFile(key string) bool { return slices.Contains(c.fileKeys,
 func (c Config) IsSet(key string) bool { return slices.Contains(c.setKeys, key) }
 
 // Level returns LogLevel as a slog.Level.
-func (c Config) Level() slog.Level {
-	var l slog.Level
-	if l.UnmarshalText([]byte(c.LogLevel)) != nil {
-		return slog.LevelInfo
-	}
+func (c Config) Level() (l slog.Level) {
+	_ = l.UnmarshalText([]byte(c.LogLevel)) // An error leaves the zero value, which is info.
 	return l
 }
 
 // ControlSocket returns the path of the control socket.
 func (c Config) ControlSocket() string {
-	if c.Socket != "" {
-		return c.Socket
-	}
-	return filepath.Join(c.State, "control.sock")
+	return cmp.Or(c.Socket, filepath.Join(c.State, "control.sock"))
 }
 
 // validate checks the settings that package tapestry does not validate itself. Errors name the
@@ -124,7 +119,8 @@ func (c Config) validateEdge() error {
 	if c.HTTPClientConnections < 0 {
 		errs.addf("http_client_connections: %d: want a number of connections, or 0 for no limit", c.HTTPClientConnections)
 	}
-	errs = append(errs, checkRate("max_upload_rate", c.MaxUploadRate), checkRate("max_download_rate", c.MaxDownloadRate))
+	errs.checkRate("max_upload_rate", c.MaxUploadRate)
+	errs.checkRate("max_download_rate", c.MaxDownloadRate)
 	if c.MaxPointerMemory != 0 && c.MaxPointerMemory < 1<<20 {
 		errs.addf("max_pointer_memory: %d bytes: want at least 1MiB, such as 2GiB, or 0 for the default", c.MaxPointerMemory)
 	}
@@ -160,15 +156,13 @@ func (c Config) Delay() time.Duration {
 }
 
 func isLoopback(host string) bool {
-	ip := net.ParseIP(host)
-	return host == "localhost" || (ip != nil && ip.IsLoopback())
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-func checkRate(key string, bytesPerSecond int) error {
+func (p *problems) checkRate(key string, bytesPerSecond int) {
 	if bytesPerSecond != 0 && bytesPerSecond < transfer.MinRate {
-		return fmt.Errorf("%s: %d: want at least 64KiB per second, such as 10MB, or 0 for no limit", key, bytesPerSecond)
+		p.addf("%s: %d: want at least 64KiB per second, such as 10MB, or 0 for no limit", key, bytesPerSecond)
 	}
-	return nil
 }
 
 // problems collects the errors of a validation, so that all are reported at once.

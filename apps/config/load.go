@@ -47,21 +47,22 @@ func (src Sources) load(file string, named bool) (Config, error) {
 	if err != nil {
 		return Config{}, err
 	}
-	var inFile fileSettings
-	var unknown, fileKeys, setKeys []string
-	for _, layer := range []func() (map[string]any, string, error){
-		func() (set map[string]any, where string, err error) {
-			inFile, err = fromFile(file, named)
-			return inFile.values, "config file " + file, err
-		},
-		func() (set map[string]any, where string, err error) {
-			set = src.fromEnvironment()
-			unknown, err = dropUnknown(set)
-			return set, "environment " + Prefix + "*", err
-		},
-		src.fromFlags,
+	inFile, fileErr := fromFile(file, named)
+	variables := src.fromEnvironment()
+	unknown, variablesErr := dropUnknown(variables)
+	flags := maps.Clone(src.Flags)
+	delete(flags, fileKey)
+	var fileKeys, setKeys []string
+	for _, layer := range []struct {
+		where string
+		set   map[string]any
+		err   error
+	}{
+		{"config file " + file, inFile.values, fileErr},
+		{"environment " + Prefix + "*", variables, variablesErr},
+		{"flags", flags, nil},
 	} {
-		set, where, err := layer()
+		set, err := layer.set, layer.err
 		if err == nil {
 			set, err = src.typed(set)
 		}
@@ -69,11 +70,11 @@ func (src Sources) load(file string, named bool) (Config, error) {
 			err = errors.New("state: want a directory")
 		}
 		if err != nil {
-			return Config{}, fmt.Errorf("%s: %w", where, err)
+			return Config{}, fmt.Errorf("%s: %w", layer.where, err)
 		}
 		maps.Copy(merged, set)
 		setKeys = append(setKeys, slices.Sorted(maps.Keys(set))...)
-		if strings.HasPrefix(where, "config file") {
+		if strings.HasPrefix(layer.where, "config file") {
 			fileKeys = slices.Sorted(maps.Keys(set))
 			continue
 		}
@@ -317,12 +318,6 @@ var serviceLinks = regexp.MustCompile(`^(service_host|service_port(_\w+)?|port_\
 // holds a URL; TAPESTRY_PORT=4160 is a user error and must be reported.
 func isServiceLink(key, value string) bool {
 	return serviceLinks.MatchString(key) || (key == "port" && strings.Contains(value, "://"))
-}
-
-func (src Sources) fromFlags() (set map[string]any, where string, err error) {
-	set = maps.Clone(src.Flags)
-	delete(set, fileKey)
-	return set, "flags", nil
 }
 
 // lookup returns the value of a variable in environ. The last assignment wins.

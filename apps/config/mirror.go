@@ -41,8 +41,9 @@ func (c Config) validateMirror() error {
 	if c.MirrorRemember < time.Second {
 		errs.addf("mirror_remember: %v: want a duration of at least 1s, such as 72h", c.MirrorRemember)
 	}
-	errs = append(errs, validateHostPatterns("mirror_origin", c.MirrorOrigin), validateHostPatterns("mirror_outage_trust", c.MirrorOutageTrust),
-		validateHostPatterns("mirror_private_origin", c.MirrorPrivateOrigin))
+	errs.checkHostPatterns("mirror_origin", c.MirrorOrigin)
+	errs.checkHostPatterns("mirror_outage_trust", c.MirrorOutageTrust)
+	errs.checkHostPatterns("mirror_private_origin", c.MirrorPrivateOrigin)
 	for _, host := range c.MirrorHosts {
 		if !hostAndPort.MatchString(strings.TrimPrefix(host, "*.")) || strings.Contains(host, ":") {
 			errs.addf("mirror_hosts: %q: want a host name without a scheme or port, such as mirror.example.org", host)
@@ -51,15 +52,13 @@ func (c Config) validateMirror() error {
 	return errors.Join(errs...)
 }
 
-func validateHostPatterns(key string, patterns []string) error {
-	var errs problems
+func (p *problems) checkHostPatterns(key string, patterns []string) {
 	for _, pattern := range patterns {
 		if _, err := path.Match(pattern, ""); err != nil || strings.ContainsAny(pattern, "/@ ") {
-			errs.addf("%s: %q: want a host without a scheme or path, such as docker.io, "+
+			p.addf("%s: %q: want a host without a scheme or path, such as docker.io, "+
 				"registry.example.org:5000 or *.example.org", key, pattern)
 		}
 	}
-	return errors.Join(errs...)
 }
 
 func isHTTPURL(text string) bool {
