@@ -14,24 +14,21 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/base/input"
 )
 
+// readAllowed reads the allow file, if any, which must list at least one peer.
 func (p *plan) readAllowed() (err error) {
-	if p.cfg.AllowFile != "" {
-		p.lists.allowFile = p.cfg.AllowFile
-		p.lists.allowed, err = readAllowFile(p.cfg.AllowFile, p.selfText())
+	path := p.cfg.AllowFile
+	if path == "" {
+		return nil
 	}
-	return err
-}
-
-// readAllowFile reads an allow file, which must list at least one peer.
-func readAllowFile(path, self string) (peers map[tapestry.ID]bool, err error) {
-	if peers, err = readPeers(path); err == nil && len(peers) == 0 {
-		err = fmt.Errorf("%s lists no peers, so the daemon would reject every node: add the peer IDs of all nodes, one per line; its own is %s",
-			path, self)
+	p.lists.allowFile = path
+	if p.lists.allowed, err = readPeers(path); err != nil {
+		return fmt.Errorf("allow_file: %w", err)
 	}
-	if err != nil {
-		return nil, fmt.Errorf("allow_file: %w", err)
+	if len(p.lists.allowed) == 0 {
+		return fmt.Errorf("allow_file: %s lists no peers, so the daemon would reject every node: add the peer IDs of all nodes, one per line; its own is %s",
+			path, p.selfText())
 	}
-	return peers, nil
+	return nil
 }
 
 // readPeers reads a list of nodes. A line has a peer ID, a node ID, a multiaddr that ends in a peer

@@ -205,7 +205,7 @@ func (a *api) Multicast(ctx context.Context, q control.MulticastRequest) (contro
 		return control.MulticastReply{}, control.Errorf(control.BadRequest, "%v", err)
 	}
 	r, err := a.d.node.Multicast(ctx, to, q.App, []byte(q.Message))
-	return control.MulticastReply{Reached: r.Reached, Handled: r.Handled, Failed: r.Failed}, err
+	return control.MulticastReply(r), err
 }
 
 // Nodes lists the nodes of the overlay.

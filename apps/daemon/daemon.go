@@ -179,10 +179,10 @@ func (d *Daemon) saveOverlay() error {
 		d.log.Info("an earlier start has created a secret, which other hosts need too: to run without it, delete secret, overlay.json " +
 			"and signer.key in " + p.cfg.State + ", and run tapestry reload --confirm-access secret")
 	}
-	if d.initial.save == nil {
+	if p.save == nil {
 		return nil
 	}
-	return d.initial.save(&d.guard)
+	return p.save(&d.guard)
 }
 
 func (d *Daemon) openHost() error {

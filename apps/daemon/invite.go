@@ -54,10 +54,11 @@ func isPublic(seed string) bool {
 // JoinCommand returns the command with which another host joins an open overlay through this
 // daemon, or through its routers.
 func (d *Daemon) JoinCommand() string {
-	command := "tapestry daemon --private=false --seed ADDRESS"
+	seed := "ADDRESS"
 	if seeds := d.node.JoinAddrs(); len(seeds) > 0 {
-		command = "tapestry daemon --private=false --seed " + localpath.ShellWord(seeds[0])
+		seed = localpath.ShellWord(seeds[0])
 	}
+	command := "tapestry daemon --private=false --seed " + seed
 	if d.cfg.Network != tapestry.DefaultNetwork {
 		command += " --network " + d.cfg.Network
 	}

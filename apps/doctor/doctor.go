@@ -61,11 +61,7 @@ func Judge(r Readings) (all []Finding) {
 		}
 		return append(append(all, buffers(r.Machine)), routes(r.Machine, nil)...)
 	}
-	all = append(all, state(d.Status)...)
-	all = append(all, access(d.Status.Access)...)
-	all = append(all, hostChecks(r.Machine, *d)...)
-	all = append(all, versions(*d)...)
-	all = append(all, mirror(*d, r.Runtimes)...)
+	all = slices.Concat(state(d.Status), access(d.Status.Access), hostChecks(r.Machine, *d), versions(*d), mirror(*d, r.Runtimes))
 	for _, e := range d.Status.Logged {
 		all = append(all, finding("log", Warning, e.String()))
 	}
