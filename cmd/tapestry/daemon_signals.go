@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/apps/daemon"
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
 )
 
 // handleSignals handles a daemon's signals until the process exits. The first SIGINT or SIGTERM
@@ -39,23 +40,11 @@ var errAbandoned = errors.New("stopped during the start")
 // done. In that case step is still running, and the process must exit.
 func interruptible[T any](ctx context.Context, grace time.Duration, step func() (T, error)) (zero T, _ error) {
 	var result T
-	done := make(chan error, 1)
-	go func() {
-		var err error
-		result, err = step()
-		done <- err
-	}()
-	select {
-	case err := <-done:
-		return result, err
-	case <-ctx.Done():
-	}
-	select {
-	case err := <-done:
-		return result, err
-	case <-time.After(grace):
+	var err error
+	if new(job.Detacher).Do(ctx, grace, func() { result, err = step() }) != nil {
 		return zero, errAbandoned
 	}
+	return result, err
 }
 
 // reloadOn reloads the configuration at each signal, until ctx is done.

@@ -87,17 +87,18 @@ repeated. --timeout limits only the time without data.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error { return g.run(args[0]) },
 	}
-	g.cmd.Flags().StringVarP(&g.to, "output", "o", "", "write to this file or directory (default: standard output)")
-	g.cmd.Flags().BoolVar(&g.options.Force, "force", false, "replace files that differ from the folder's")
-	g.cmd.Flags().BoolVar(&g.share, "share", false, "also serve what was downloaded")
-	g.cmd.Flags().BoolVar(&g.options.Update, "update", false, "make an earlier copy equal to this version")
-	g.cmd.Flags().BoolVar(&g.options.Delete, "delete", false, "with --update, also discard local edits and extra files")
-	g.cmd.Flags().StringArrayVar(&g.exclude, "exclude", nil, "neither write nor delete names that match this pattern, or paths if it has a slash; repeatable")
-	g.cmd.Flags().BoolVar(&g.options.Checksum, "checksum", false, "with --update, also read the files that seem unchanged")
-	g.cmd.Flags().BoolVar(&g.options.Perms, "perms", false, "give existing entries the source's permissions for group and others, adding only what the umask allows")
-	g.cmd.Flags().BoolVar(&g.raw, "raw", false, "write a folder's manifest instead of its files")
-	g.cmd.Flags().BoolVar(&g.dryRun, "dry-run", false, "only list what would change")
-	g.cmd.Flags().BoolVar(&g.options.Times, "times", false, "restore the modification times of a folder's files")
+	flags := g.cmd.Flags()
+	flags.StringVarP(&g.to, "output", "o", "", "write to this file or directory (default: standard output)")
+	flags.BoolVar(&g.options.Force, "force", false, "replace files that differ from the folder's")
+	flags.BoolVar(&g.share, "share", false, "also serve what was downloaded")
+	flags.BoolVar(&g.options.Update, "update", false, "make an earlier copy equal to this version")
+	flags.BoolVar(&g.options.Delete, "delete", false, "with --update, also discard local edits and extra files")
+	flags.StringArrayVar(&g.exclude, "exclude", nil, "neither write nor delete names that match this pattern, or paths if it has a slash; repeatable")
+	flags.BoolVar(&g.options.Checksum, "checksum", false, "with --update, also read the files that seem unchanged")
+	flags.BoolVar(&g.options.Perms, "perms", false, "give existing entries the source's permissions for group and others, adding only what the umask allows")
+	flags.BoolVar(&g.raw, "raw", false, "write a folder's manifest instead of its files")
+	flags.BoolVar(&g.dryRun, "dry-run", false, "only list what would change")
+	flags.BoolVar(&g.options.Times, "times", false, "restore the modification times of a folder's files")
 	return g.cmd
 }
 

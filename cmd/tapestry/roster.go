@@ -35,9 +35,9 @@ func (c *cli) listRoster(cmd *cobra.Command) error {
 		return err
 	}
 	if r.Incomplete {
-		fmt.Fprintln(c.Err, "warning:", incompleteRoster)
+		c.warn(incompleteRoster)
 	} else if r.Isolated {
-		fmt.Fprintln(c.Err, "warning:", isolatedRoster)
+		c.warn(isolatedRoster)
 	}
 	return c.Print(r, func(w io.Writer) {
 		shown, counts := condense(r.Members)

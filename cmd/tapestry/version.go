@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	_ "embed"
 	"io"
 	"runtime"
@@ -97,9 +98,6 @@ func describeBuild(info *debug.BuildInfo, archived string) build {
 // fromVersion extracts the commit and its date from v if v is a pseudo-version.
 func (b *build) fromVersion(v string) {
 	v, _, _ = strings.Cut(v, "+")
-	if !module.IsPseudoVersion(v) {
-		return
-	}
 	if commit, err := module.PseudoVersionRev(v); err == nil {
 		b.Commit = commit
 	}
@@ -129,13 +127,9 @@ func (b build) commitText() string {
 
 func dependency(info *debug.BuildInfo, path string) string {
 	for _, m := range info.Deps {
-		if m.Path != path {
-			continue
+		if m.Path == path {
+			return cmp.Or(m.Replace, m).Version
 		}
-		if m.Replace != nil {
-			return m.Replace.Version
-		}
-		return m.Version
 	}
 	return ""
 }

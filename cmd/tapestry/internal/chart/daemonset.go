@@ -12,6 +12,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/base/job"
 )
 
 // serviceAccountDir is where Kubernetes mounts a pod's credentials.
@@ -47,10 +49,8 @@ func inCluster() (*API, error) {
 func (a *API) WaitForDaemonSet(ctx context.Context, namespace, name string) error {
 	err := a.checkDaemonSet(ctx, namespace, name)
 	for err != nil {
-		select {
-		case <-ctx.Done():
+		if !job.Sleep(ctx, pollInterval) {
 			return fmt.Errorf("DaemonSet %s/%s: %w", namespace, name, err)
-		case <-time.After(pollInterval):
 		}
 		if next := a.checkDaemonSet(ctx, namespace, name); next == nil || ctx.Err() == nil {
 			err = next

@@ -1,8 +1,9 @@
 package demo
 
 import (
-	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // All hosts share the CPUs of one computer. If they all start an operation at once, packets wait
@@ -27,16 +28,15 @@ func (s *cluster) interval(count int) time.Duration {
 
 // paced calls do concurrently for every element of list, starting the calls an interval apart.
 func paced[T any](list []T, interval time.Duration, do func(T)) {
-	var all sync.WaitGroup
-	slots := make(chan struct{}, parallelism)
+	var all errgroup.Group
+	all.SetLimit(parallelism)
 	start := time.Now()
 	for i, item := range list {
 		time.Sleep(time.Until(start.Add(time.Duration(i) * interval)))
-		slots <- struct{}{}
-		all.Go(func() {
-			defer func() { <-slots }()
+		all.Go(func() error {
 			do(item)
+			return nil
 		})
 	}
-	all.Wait()
+	_ = all.Wait() // No task returns an error.
 }

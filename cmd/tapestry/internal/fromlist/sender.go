@@ -71,7 +71,7 @@ func (s *sender) record(guids []tapestry.GUID, reply control.ObjectsReply, err e
 func isTransient(err error) bool {
 	switch control.CodeOf(err) {
 	case control.Timeout, control.Busy, control.Unknown:
-		return err != nil
+		return true
 	}
 	return false
 }

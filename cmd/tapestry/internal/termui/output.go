@@ -35,14 +35,10 @@ func (u *UI) Print(v any, human func(w io.Writer)) error {
 		whole = wrapTables(whole, width)
 	}
 	w := tabwriter.NewWriter(&text, 0, 0, ColumnGap, ' ', 0)
-	if _, err := io.WriteString(w, whole); err != nil {
-		return err
-	}
-	if err := w.Flush(); err != nil {
-		return err
-	}
+	io.WriteString(w, whole) // Writes to a buffer cannot fail.
+	w.Flush()
 	// Use a single write, so that log lines cannot interleave when both go to the same file.
-	_, err := escapingWriter{u.Out}.Write(text.Bytes())
+	_, err := io.WriteString(u.Out, Escape(text.String()))
 	return err
 }
 
@@ -53,16 +49,8 @@ func WriteJSON(w io.Writer, v any) error {
 	return e.Encode(v)
 }
 
-// escapingWriter escapes terminal control characters as in Go source, for example \x1b.
-type escapingWriter struct{ to io.Writer }
-
-// Write implements io.Writer.
-func (t escapingWriter) Write(p []byte) (int, error) {
-	_, err := io.WriteString(t.to, Escape(string(p)))
-	return len(p), err
-}
-
-// Escape escapes the terminal control characters in text, except newlines and tabs.
+// Escape escapes the terminal control characters in text as in Go source, for example \x1b, except
+// newlines and tabs.
 func Escape(text string) string {
 	if !strings.ContainsFunc(text, isControl) {
 		return text
