@@ -88,11 +88,7 @@ func (tx *transaction) load() error {
 
 // restore removes the mirror from all files of the tree.
 func (tx *transaction) restore() error {
-	names, err := tx.runtime.files()
-	if err != nil {
-		return err
-	}
-	names = slices.AppendSeq(names, maps.Keys(tx.backup.Files))
+	names := slices.AppendSeq(tx.runtime.files(), maps.Keys(tx.backup.Files))
 	for i, name := range names {
 		names[i] = tx.tree.resolve(name)
 	}

@@ -70,7 +70,7 @@ func (c *containerd) backupDirs() []string {
 	return slices.Concat([]string{containerdDir}, c.roots, defaultHostsDirs) // found even if config_path changes
 }
 
-func (c *containerd) files() (names []string, err error) {
+func (c *containerd) files() (names []string) {
 	roots := c.roots
 	// Released versions always wrote to the default directory. In a pod, that may be a second mount of
 	// one of the roots.
@@ -80,7 +80,7 @@ func (c *containerd) files() (names []string, err error) {
 	for _, root := range roots {
 		names = append(names, c.glob(path.Join(root, "*", hostsName))...)
 	}
-	return names, nil
+	return names
 }
 
 func (c *containerd) strip(_ string, text []byte, mirror string) ([]byte, error) {

@@ -40,8 +40,7 @@ func (c *containerd) checkIPv6() error {
 
 // brokenByIPv6 returns a file on disk that containerd ignores because of an installation, or "".
 func (c *containerd) brokenByIPv6() string {
-	names, _ := c.files() // It does not fail.
-	for _, name := range names {
+	for _, name := range c.files() {
 		text, err := c.readDisk(c.resolve(name))
 		if err != nil {
 			continue // hostDirs reports it

@@ -56,8 +56,8 @@ func openDocker(t *tree, o Options) (runtime, error) {
 	return d, nil
 }
 
-func (d *docker) backupDirs() []string     { return []string{dockerDir} }
-func (d *docker) files() ([]string, error) { return []string{d.file}, nil }
+func (d *docker) backupDirs() []string { return []string{dockerDir} }
+func (d *docker) files() []string      { return []string{d.file} }
 
 // daemonJSON is Docker's configuration file, split so that edits keep its layout.
 type daemonJSON struct {

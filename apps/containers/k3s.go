@@ -52,8 +52,8 @@ func (n rancher) open(t *tree, o Options) (runtime, error) {
 	return k, nil
 }
 
-func (k *k3s) backupDirs() []string     { return []string{k.name.configDir()} }
-func (k *k3s) files() ([]string, error) { return nil, nil }
+func (k *k3s) backupDirs() []string { return []string{k.name.configDir()} }
+func (k *k3s) files() []string      { return nil }
 
 // registriesYAML is a registries.yaml, both decoded and as a syntax tree, which keeps the comments.
 type registriesYAML struct {

@@ -50,8 +50,8 @@ type podman struct {
 
 func openPodman(t *tree, o Options) (runtime, error) { return &podman{t, o}, nil }
 
-func (p *podman) backupDirs() []string     { return []string{podmanDir} }
-func (p *podman) files() ([]string, error) { return []string{podmanRegistries}, nil }
+func (p *podman) backupDirs() []string { return []string{podmanDir} }
+func (p *podman) files() []string      { return []string{podmanRegistries} }
 
 // strip removes the whole file. If it was edited, a copy stays under a name that Podman ignores.
 func (p *podman) strip(name string, text []byte, mirror string) ([]byte, error) {

@@ -159,7 +159,7 @@ type runtime interface {
 	// backupDirs lists the directories that may hold the backup. A new one goes into the first.
 	backupDirs() []string
 	// files lists the files that may refer to the mirror even if the backup does not list them.
-	files() ([]string, error)
+	files() []string
 	// strip returns the text of a file without the mirror, or nil if the file should be removed.
 	// mirror is the address in the backup, or empty if the backup does not list the file.
 	strip(path string, text []byte, mirror string) ([]byte, error)
