@@ -79,6 +79,13 @@ func (l *Download) Have() int64 {
 	return l.have
 }
 
+// knownSize returns the size of the blob, or -1 if that is not known yet.
+func (l *Download) knownSize() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.size
+}
+
 // States returns the states after the accepted parts. The list grows during the download.
 func (l *Download) States() *States { return l.states }
 

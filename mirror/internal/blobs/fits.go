@@ -3,8 +3,5 @@ package blobs
 // Fits is like [Store.Fits] for this download's blob. A size that has been set still fits, although
 // the download's own bytes have since reduced the free space.
 func (l *Download) Fits(size int64) bool {
-	l.mu.Lock()
-	known := l.size
-	l.mu.Unlock()
-	return size == known || l.window != nil || l.store.Fits(size)
+	return size == l.knownSize() || l.window != nil || l.store.Fits(size)
 }

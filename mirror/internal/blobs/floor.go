@@ -58,13 +58,11 @@ func (s *Store) fitsAboveFloor(size int64) bool {
 	}
 	room /= 2
 	for _, l := range s.downloads { // unordered: a sum
-		l.mu.Lock()
 		if l.window == nil {
-			room -= max(l.size, 0)
+			room -= max(l.knownSize(), 0)
 		} else {
-			room -= max(l.size, 0) / 2
+			room -= max(l.knownSize(), 0) / 2
 		}
-		l.mu.Unlock()
 	}
 	return size <= room
 }

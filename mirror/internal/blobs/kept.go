@@ -48,7 +48,7 @@ func (s *Store) deleteWhole(d Digest) {
 
 // removeOldStates removes the states of blobs that are gone, and the temporary files of KeepStates.
 func (s *Store) removeOldStates() error {
-	infos, err := filesIn(filepath.Join(s.folder, statesDir))
+	infos, err := s.filesIn(statesDir)
 	for _, info := range infos {
 		name, _, temporary := strings.Cut(info.Name(), ".")
 		if d, invalid := ParseDigest(name); invalid == nil && (temporary || !s.whole.Contains(d)) {

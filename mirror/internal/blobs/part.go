@@ -1,7 +1,6 @@
 package blobs
 
 import (
-	"crypto/sha256"
 	"fmt"
 	"io"
 )
@@ -92,16 +91,9 @@ func (l *Download) Rehash() error {
 	if l.hash != nil {
 		return nil
 	}
-	h := sha256.New()
-	for at := int64(0); at < l.have; at += PartSize {
-		n, err := io.Copy(h, io.NewSectionReader(l.file, at, min(PartSize, l.have-at)))
-		if err != nil {
-			return err
-		}
-		if n == PartSize {
-			l.states.Add(stateOf(h))
-		}
+	h, err := l.states.addFrom(io.NewSectionReader(l.file, 0, l.have))
+	if err == nil {
+		l.hash = h
 	}
-	l.hash = h
-	return nil
+	return err
 }

@@ -17,10 +17,10 @@ const pinsDir = "pinned"
 func (s *Store) pinPath(d Digest) string { return filepath.Join(s.folder, pinsDir, d.String()) }
 
 func (s *Store) loadPins() error {
-	infos, err := filesIn(filepath.Join(s.folder, pinsDir))
+	infos, err := s.filesIn(pinsDir)
 	for _, info := range infos {
 		if d, err := ParseDigest(info.Name()); err == nil {
-			s.pins[d] = struct{}{}
+			s.pins[d] = true
 		}
 	}
 	return err
@@ -31,7 +31,7 @@ func (s *Store) loadPins() error {
 func (s *Store) Pin(d Digest, pinned bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, was := s.pins[d]; was == pinned {
+	if s.pins[d] == pinned {
 		return nil
 	}
 	if !pinned {
@@ -54,7 +54,7 @@ func (s *Store) Pin(d Digest, pinned bool) error {
 	if err := os.WriteFile(s.pinPath(d), nil, 0o600); err != nil {
 		return err
 	}
-	s.pins[d] = struct{}{}
+	s.pins[d] = true
 	return nil
 }
 
@@ -62,8 +62,7 @@ func (s *Store) Pin(d Digest, pinned bool) error {
 func (s *Store) Pinned(d Digest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_, ok := s.pins[d]
-	return ok
+	return s.pins[d]
 }
 
 // PinnedBytes returns the size of the pinned blobs.
@@ -88,20 +87,20 @@ func (s *Store) EvictFirst(d Digest, first bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if delete(s.spare, d); first && s.whole.Contains(d) {
-		s.spare[d] = struct{}{}
+		s.spare[d] = true
 	}
 }
 
 // victim returns the complete blob to evict next. The caller holds s.mu.
 func (s *Store) victim() (Digest, bool) {
 	for d := range s.spare { // unordered: any will do
-		if _, pinned := s.pins[d]; !pinned {
+		if !s.pins[d] {
 			return d, true
 		}
 	}
 	for range s.whole.Len() {
 		d, _, _ := s.whole.GetOldest()
-		if _, pinned := s.pins[d]; !pinned {
+		if !s.pins[d] {
 			return d, true
 		}
 		s.whole.Get(d) // moves it out of the way

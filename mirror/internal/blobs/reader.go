@@ -72,9 +72,8 @@ func (r *Reader) KnownSize() (size int64, ok bool) {
 	if r.size >= 0 {
 		return r.size, true
 	}
-	r.from.mu.Lock()
-	defer r.from.mu.Unlock()
-	return r.from.size, r.from.size >= 0
+	size = r.from.knownSize()
+	return size, size >= 0
 }
 
 // Whole reports whether the blob was complete when the reader was opened.

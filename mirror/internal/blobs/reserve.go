@@ -19,11 +19,9 @@ func (s *Store) CanReserve(size int64) bool {
 	defer s.mu.Unlock()
 	room := s.limit - s.pinnedBytes()
 	for _, l := range s.downloads { // unordered: a sum
-		l.mu.Lock()
 		if l.window == nil {
-			room -= max(l.size, 0)
+			room -= max(l.knownSize(), 0)
 		}
-		l.mu.Unlock()
 	}
 	return size <= room && s.fitsAboveFloor(size)
 }

@@ -123,20 +123,26 @@ func (s *States) CommonPrefix(other *States, from int) int {
 
 // ReadStates reads a whole blob and adds its states to an empty list. The error is ErrWrong if the
 // bytes do not have the digest.
-func ReadStates(s *States, blob io.Reader, d Digest) (err error) {
-	h := sha256.New()
-	buffer := pool.Get(32 << 10)
-	defer pool.Put(buffer)
-	for n := int64(PartSize); err == nil && n == PartSize; {
-		n, err = io.CopyBuffer(h, io.LimitReader(blob, PartSize), buffer)
-		if err == nil && n == PartSize {
-			s.Add(stateOf(h))
-		}
-	}
+func ReadStates(s *States, blob io.Reader, d Digest) error {
+	h, err := s.addFrom(blob)
 	if err == nil && Digest(h.Sum(nil)) == d {
 		return nil
 	}
 	err = cmp.Or(err, ErrWrong)
 	s.End(err)
 	return err
+}
+
+// addFrom hashes a blob from its start, and adds the state after each whole part.
+func (s *States) addFrom(blob io.Reader) (hash.Hash, error) {
+	h := sha256.New()
+	buffer := pool.Get(32 << 10)
+	defer pool.Put(buffer)
+	for {
+		n, err := io.CopyBuffer(h, io.LimitReader(blob, PartSize), buffer)
+		if err != nil || n < PartSize {
+			return h, err
+		}
+		s.Add(stateOf(h))
+	}
 }

@@ -41,10 +41,10 @@ type Store struct {
 	surplus   func() int64 // nil without a floor; see KeepFree
 	retains   bool         // see Retain
 	downloads map[Digest]*Download
-	pins      map[Digest]struct{}
-	spare     map[Digest]struct{} // complete blobs that are evicted first
-	windows   int                 // number of transient downloads
-	stamps    map[Digest]touched  // of whole blobs that were downloaded or opened in this run
+	pins      map[Digest]bool
+	spare     map[Digest]bool    // complete blobs that are evicted first
+	windows   int                // number of transient downloads
+	stamps    map[Digest]touched // of whole blobs that were downloaded or opened in this run
 }
 
 // sizes maps blobs to their sizes, in order of last use.
@@ -53,7 +53,7 @@ type sizes = lru.Cache[Digest, int64]
 // Open opens a store with a size limit in bytes. The store calls drop before it evicts blobs.
 func Open(folder string, limit int64, drop func([]Digest)) (*Store, error) {
 	s := &Store{folder: folder, limit: limit, drop: drop, downloads: map[Digest]*Download{}, stamps: map[Digest]touched{}}
-	s.pins, s.spare = map[Digest]struct{}{}, map[Digest]struct{}{}
+	s.pins, s.spare = map[Digest]bool{}, map[Digest]bool{}
 	s.whole, s.parts = lru.MustNew[Digest, int64](math.MaxInt), lru.MustNew[Digest, int64](math.MaxInt)
 	if err := errors.Join(s.makeDirs(), s.removeOldParts()); err != nil && !atomicfile.DiskUnwritable(err) {
 		return nil, err
@@ -76,7 +76,7 @@ func (s *Store) partPath(d Digest) string  { return filepath.Join(s.folder, part
 
 // load lists the files from an earlier run.
 func (s *Store) load(dir string, list sizes) error {
-	infos, err := filesIn(filepath.Join(s.folder, dir))
+	infos, err := s.filesIn(dir)
 	for _, info := range infos {
 		if d, err := ParseDigest(info.Name()); err == nil {
 			s.add(list, d, info.Size())
@@ -86,7 +86,7 @@ func (s *Store) load(dir string, list sizes) error {
 }
 
 func (s *Store) removeOldParts() error {
-	infos, err := filesIn(filepath.Join(s.folder, partDir))
+	infos, err := s.filesIn(partDir)
 	for _, info := range infos {
 		if _, invalid := ParseDigest(info.Name()); invalid == nil && time.Since(info.ModTime()) > unfinishedTTL {
 			err = errors.Join(err, os.Remove(filepath.Join(s.folder, partDir, info.Name())))
@@ -99,8 +99,8 @@ func (s *Store) removeOldParts() error {
 var ownName = regexp.MustCompile(`^[0-9a-f]{64}(\.[0-9]+)?$`)
 
 // filesIn lists the store's own files in a directory, oldest first. A missing directory is empty.
-func filesIn(folder string) (infos []fs.FileInfo, err error) {
-	entries, err := os.ReadDir(folder)
+func (s *Store) filesIn(dir string) (infos []fs.FileInfo, err error) {
+	entries, err := os.ReadDir(filepath.Join(s.folder, dir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -184,7 +184,7 @@ func (s *Store) Remove(d Digest) {
 func (s *Store) RemoveUnpinned(d Digest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, pinned := s.pins[d]; pinned || !s.whole.Contains(d) {
+	if s.pins[d] || !s.whole.Contains(d) {
 		return false
 	}
 	s.remove(d)
