@@ -3,6 +3,7 @@ package cache
 import (
 	"context"
 	"errors"
+	"iter"
 	"slices"
 	"sync"
 	"time"
@@ -27,7 +28,7 @@ func guid(d Digest) tapestry.GUID {
 	return tapestry.GUIDFromMultihash(sum)
 }
 
-func guids(all []blobs.Digest) func(func(tapestry.GUID) bool) {
+func guids(all []blobs.Digest) iter.Seq[tapestry.GUID] {
 	return func(yield func(tapestry.GUID) bool) {
 		for _, d := range all {
 			if !yield(guid(d)) {

@@ -34,13 +34,9 @@ const (
 
 // A rangeServer decides whether the origin or a download serves a range of an uncached blob.
 type rangeServer struct {
-	local      *inventory
-	downloader *downloader
-	shards     *shardQuotas
-	segmenter  *segmenter
-	chains     *chains
-	origins    *originClient
-	proxy      *proxy
+	*downloader
+	shards *shardQuotas
+	proxy  *proxy
 
 	usage rangeTracker
 }
@@ -130,7 +126,7 @@ func (s *rangeServer) countRange(ctx context.Context, b Blob, want span, size in
 	if usage.bytes <= size/rangeShare || !s.local.store.Fits(size) || !s.shards.admit(ctx, b) {
 		return false
 	}
-	s.downloader.prefetch(ctx, b)
+	s.prefetch(ctx, b)
 	return want.length() >= minSegment
 }
 
@@ -181,12 +177,12 @@ func (s *rangeServer) cacheServes(r *http.Request, b Blob) bool {
 
 // copyFromPeer starts the download of a blob if a peer has all of it.
 func (s *rangeServer) copyFromPeer(ctx context.Context, b Blob) rangeUsage {
-	if !s.downloader.wholeOnPeer(ctx, b) {
+	if !s.wholeOnPeer(ctx, b) {
 		return s.usage.update(b.Digest, func(u *rangeUsage) { u.copyAt = 2 * u.count })
 	}
 	usage := s.usage.update(b.Digest, func(u *rangeUsage) { u.copying = time.Now() })
 	if s.shards.admit(ctx, b) {
-		s.downloader.prefetch(ctx, b)
+		s.prefetch(ctx, b)
 	}
 	return usage
 }

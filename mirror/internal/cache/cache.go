@@ -189,8 +189,7 @@ func (c *Cache) connectParts(cfg Config) {
 		sets: lru.MustNew[string, *shardSet](maxShardSets),
 	}
 	c.ranges = &rangeServer{
-		local: c.local, downloader: c.downloader, shards: c.shards,
-		segmenter: c.segmenter, chains: chains, origins: c.origins, proxy: c.proxy,
+		downloader: c.downloader, shards: c.shards, proxy: c.proxy,
 		usage: rangeTracker{files: lru.MustNew[Digest, rangeUsage](maxRangedFiles)},
 	}
 }

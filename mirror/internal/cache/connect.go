@@ -99,7 +99,7 @@ func (d *download) connect(ctx context.Context, peers []peer.AddrInfo, path stri
 			limit = maxPeers
 		case <-ctx.Done():
 			return nil
-		case <-d.group.Context().Done():
+		case <-d.group.Done():
 			return nil
 		}
 	}

@@ -2,6 +2,7 @@ package cache
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -60,12 +61,10 @@ func newPeerClient(cfg Config, group *job.Group) *peerClient {
 
 // A peerStream is the client's side of a stream for one blob.
 type peerStream struct {
-	client  *peerClient
-	digest  Digest
-	peer    peer.AddrInfo
-	stream  network.Stream
-	limiter *headerLimiter
-	in      *bufio.Reader
+	client *peerClient
+	digest Digest
+	peer   peer.AddrInfo
+	stream network.Stream
 
 	// From the response.
 	body   io.Reader
@@ -100,14 +99,8 @@ func (c *peerClient) dial(ctx context.Context, p peer.AddrInfo, d Digest, path s
 		return nil, err
 	}
 	s := &peerStream{client: c, digest: d, peer: p, stream: c.limits.Stream(stream)}
-	s.limiter = &headerLimiter{Reader: s.stream}
-	s.in = bufio.NewReader(s.limiter)
 	defer context.AfterFunc(ctx, s.close)()
-	resp, err := s.roundTrip(path, want, header)
-	if err == nil {
-		err = s.readInfo(resp)
-	}
-	if err != nil {
+	if err := s.roundTrip(path, want, header); err != nil {
 		s.close()
 		return nil, err
 	}
@@ -117,43 +110,43 @@ func (c *peerClient) dial(ctx context.Context, p peer.AddrInfo, d Digest, path s
 func (s *peerStream) close() { s.stream.Reset() }
 
 // roundTrip sends a request and reads the header of the response.
-func (s *peerStream) roundTrip(path string, want span, header http.Header) (*http.Response, error) {
+func (s *peerStream) roundTrip(path string, want span, header http.Header) error {
 	self, err := json.Marshal(host.InfoFromHost(s.client.host))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	q, err := http.NewRequest(http.MethodGet, "http://mirror/"+s.digest.String()+path, nil)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	maps.Copy(q.Header, header)
 	q.Header.Set("Range", want.String())
 	q.Header.Set(headerPeer, string(self))
 	if err := s.stream.SetDeadline(time.Now().Add(requestTimeout)); err != nil {
-		return nil, err
+		return err
 	}
 	if err := q.Write(s.stream); err != nil {
-		return nil, err
+		return err
 	}
-	s.limiter.left = maxHeader
-	resp, err := http.ReadResponse(s.in, nil)
+	limiter := &headerLimiter{s.stream, maxHeader}
+	resp, err := http.ReadResponse(bufio.NewReader(limiter), nil)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	s.limiter.left = math.MaxInt64
+	limiter.left = math.MaxInt64
 	success := http.StatusPartialContent
 	if header != nil {
 		success = http.StatusSwitchingProtocols
 	}
 	if resp.StatusCode == success {
-		return resp, s.stream.SetDeadline(time.Time{})
+		return cmp.Or(s.stream.SetDeadline(time.Time{}), s.readInfo(resp))
 	}
 	r := &refusal{status: resp.StatusCode, whole: resp.Header.Get(headerWhole) == "true", head: resp.Header.Get(headerHead) == "true"}
 	if json.Unmarshal([]byte(resp.Header.Get(headerAsk)), &r.instead) != nil {
 		r.instead = nil
 	}
 	r.instead = r.instead[:min(len(r.instead), maxPeers)]
-	return nil, r
+	return r
 }
 
 func (s *peerStream) readInfo(resp *http.Response) error {

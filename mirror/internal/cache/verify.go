@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -189,11 +190,7 @@ func (f *verifier) verifyIf(d blobs.Digest, file *blobs.Reader, again func(*veri
 
 func (v *verification) finish(err error) {
 	v.finished, v.err = time.Now(), err
-	if err != nil {
-		v.states.End(err)
-	} else {
-		v.states.End(io.EOF)
-	}
+	v.states.End(cmp.Or(err, io.EOF))
 	close(v.done)
 }
 
