@@ -134,7 +134,7 @@ func (r *request) originHas(ctx context.Context, consent *Consent, c candidate) 
 // stillPublic reports whether a copy has a grant for everyone that no refusal overrides.
 func (r *request) stillPublic(ctx context.Context, c candidate) bool {
 	return slices.ContainsFunc(c.Grants, func(g provenance.Grant) bool {
-		return g.Principal == provenance.Everyone && r.reaches(g) && !r.gate.suspended(ctx, subject{g.Scope, g.Principal}, g.Time)
+		return g.Principal == provenance.Everyone && r.reaches(g) && !r.gate.suspended(ctx, subjectOf(g), g.Time)
 	})
 }
 
@@ -187,7 +187,7 @@ func (r *request) sample(ctx context.Context, consent *Consent, c candidate) boo
 	}
 	defer d.Close()
 	n, err := io.ReadFull(d, got)
-	r.gate.cfg.Cache.Meter.Origin.Add(float64(n))
+	r.gate.countReceived(n)
 	if err != nil {
 		return false
 	}

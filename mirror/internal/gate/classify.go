@@ -60,12 +60,12 @@ type publicKey struct{ scope, name string }
 // followed.
 func (g *Gate) publicSince(a Access, name string) (t time.Time, ok bool) {
 	t, ok = g.public.Get(publicKey{a.Scope, name})
-	return t, ok && !g.refusedHere(g.subject(a, origin.Credential{}), t)
+	return t, ok && !g.refusedHere(g.anonymous(a), t)
 }
 
 // isPublic reports whether the origin has recently admitted anonymous requests to a's scope.
 func (g *Gate) isPublic(a Access) bool {
-	return g.admittedHere(g.subject(a, origin.Credential{}), time.Now().Add(-hintTTL))
+	return g.admittedHere(g.anonymous(a), time.Now().Add(-hintTTL))
 }
 
 // settle applies the result of an earlier classification to c, and reports whether there is one.
@@ -75,7 +75,7 @@ func (g *Gate) settle(c classification) bool {
 	}
 	s := g.subject(c.Access, c.credential)
 	since, private := g.private.Get(s)
-	reopened, _ := g.reopened.Get(g.subject(c.Access, origin.Credential{}))
+	reopened, _ := g.reopened.Get(g.anonymous(c.Access))
 	if !private || !reopened.Before(since) {
 		return g.paused.Has(pauseKey{s, c.Auxiliary})
 	}
@@ -92,7 +92,7 @@ func (g *Gate) settle(c classification) bool {
 // startClassification runs c in the background, if it is needed. The channel is closed when it has
 // ended.
 func (g *Gate) startClassification(c classification) <-chan struct{} {
-	if c.Repository != (origin.Repository{}) && c.credential == c.Client && c.Client.Opaque() {
+	if c.isRegistry() && c.credential == c.Client && c.Client.Opaque() {
 		c.conclusive = false // The client's token may date from when the repository was public.
 	}
 	done := make(chan struct{})
@@ -201,7 +201,7 @@ func (r *request) classify(consent Consent) <-chan struct{} {
 }
 
 // conclusive reports whether a consent for the blob is one for its whole scope.
-func (r *request) conclusive(c Consent) bool { return c.Exact && r.Repository != (origin.Repository{}) }
+func (r *request) conclusive(c Consent) bool { return c.Exact && r.isRegistry() }
 
 // probeAnonymously notes that the blob is public, or returns an error. Its size may be 0 for
 // unknown.
@@ -214,7 +214,7 @@ func (r *request) probeAnonymously(ctx context.Context, size int64) error {
 	case err != nil:
 		return err
 	case r.conclusive(got):
-		g.admit(g.subject(r.Access, origin.Credential{}), sent)
+		g.admit(g.anonymous(r.Access), sent)
 	case !got.Exact && (!g.isPublic(r.Access) || otherSize):
 		return nil // it may be a sign-in page
 	}
@@ -233,7 +233,7 @@ func (r *request) publicGrant() (provenance.Grant, bool) {
 func (g *Gate) classifyResult(q Query, r Result) <-chan struct{} {
 	repeat := func(ctx context.Context) error {
 		if _, public := g.publicSince(q.Access, q.edition(r.Response)); public {
-			g.keep(q, r.Response, g.principal(q.Access, origin.Credential{}))
+			g.keep(q, r.Response, g.anonymous(q.Access).Principal)
 			return nil
 		}
 		name := fingerprint(q.Key, r.Response)

@@ -212,6 +212,6 @@ func (r *request) proveCopy(ctx context.Context) error {
 	}
 	defer body.Close()
 	n, err := io.Copy(io.Discard, io.LimitReader(g.cfg.Cache.Limits.Reader(ctx, body), max(size, sampleSize)+1))
-	g.cfg.Cache.Meter.Origin.Add(float64(n))
+	g.countReceived(n)
 	return err
 }

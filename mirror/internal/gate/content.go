@@ -172,7 +172,7 @@ func (g *Gate) ReadManifest(ctx context.Context, c Content, inherit bool) (data 
 		if data, err = io.ReadAll(io.LimitReader(body, MaxManifest)); err == nil && sha256.Sum256(data) != c.Digest {
 			err = origin.ErrNotContent
 		}
-		g.cfg.Cache.Meter.Origin.Add(float64(len(data)))
+		g.countReceived(len(data))
 		return err
 	})
 	return data, req.scopeConsent(), err
@@ -181,7 +181,7 @@ func (g *Gate) ReadManifest(ctx context.Context, c Content, inherit bool) (data 
 // Keep caches a manifest that the origin has just sent in response to credential c.
 func (g *Gate) Keep(a Access, c origin.Credential, data []byte) {
 	d := blobs.Digest(sha256.Sum256(data))
-	g.cfg.Cache.Meter.Origin.Add(float64(len(data)))
+	g.countReceived(len(data))
 	g.prove(d, provenance.Grant{Origin: a.Host, Scope: a.Scope, Principal: g.principal(a, c), Time: time.Now()})
 	if err := g.Cache.Put(d, data); err != nil && !errors.Is(err, blobs.ErrNoRoom) {
 		logger.Infow("cannot cache a manifest", "sha256", d, "error", err)
@@ -191,9 +191,12 @@ func (g *Gate) Keep(a Access, c origin.Credential, data []byte) {
 // CountServed counts the bytes of a response that the caller has written.
 func (g *Gate) CountServed(n int) { g.cfg.Cache.Meter.Served.Add(float64(n)) }
 
+// countReceived counts bytes from an origin that have not passed through the cache.
+func (g *Gate) countReceived[N int | int64](n N) { g.cfg.Cache.Meter.Origin.Add(float64(n)) }
+
 // CountFromOrigin counts the body of a result as received from the origin, unless it was stored.
 func (g *Gate) CountFromOrigin(r Result) {
 	if !r.Stale {
-		g.cfg.Cache.Meter.Origin.Add(float64(len(r.Body)))
+		g.countReceived(len(r.Body))
 	}
 }

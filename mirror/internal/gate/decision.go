@@ -14,11 +14,8 @@ import (
 )
 
 // A machine stores the origin's latest decision about a principal in a scope: a refusal or an
-// admission. They have separate keys, and any response under refusalKey is a refusal. See
+// admission. They have separate names, and any response under subject.refusal is a refusal. See
 // docs/design/mirror.md#access-to-copies.
-
-func refusalKey(scope string) responses.Key   { return responses.Key{Method: "REFUSAL", URL: scope} }
-func admissionKey(scope string) responses.Key { return responses.Key{Method: "ADMISSION", URL: scope} }
 
 // subject is what an origin decides about.
 type subject struct {
@@ -26,19 +23,23 @@ type subject struct {
 	Principal provenance.Principal `json:"principal"`
 }
 
-func (s subject) refusal() responses.Name   { return refusalKey(s.Scope).For(string(s.Principal)) }
-func (s subject) admission() responses.Name { return admissionKey(s.Scope).For(string(s.Principal)) }
+// nameOf names the response that s has got for key.
+func (s subject) nameOf(key responses.Key) responses.Name { return key.For(string(s.Principal)) }
+
+// marker names a stored fact of some kind about s.
+func (s subject) marker(kind string) responses.Name {
+	return s.nameOf(responses.Key{Method: kind, URL: s.Scope})
+}
+
+func (s subject) refusal() responses.Name   { return s.marker("REFUSAL") }
+func (s subject) admission() responses.Name { return s.marker("ADMISSION") }
 
 // served names the marker that this machine has served s. It grants nothing.
-func (s subject) served() responses.Name {
-	return responses.Key{Method: "USE", URL: s.Scope}.For(string(s.Principal))
-}
+func (s subject) served() responses.Name { return s.marker("USE") }
 
 // consent names a stored consent that ends a suspension of s, but is no admission. It restores
 // only what s has received itself.
-func (s subject) consent() responses.Name {
-	return responses.Key{Method: "CONSENT", URL: s.Scope}.For(string(s.Principal))
-}
+func (s subject) consent() responses.Name { return s.marker("CONSENT") }
 
 // markServed makes peers report a refusal of credential c, which may have consents and grants here
 // even without an admission.
@@ -51,6 +52,11 @@ func (g *Gate) markServed(a Access, c origin.Credential) {
 func (g *Gate) subject(a Access, c origin.Credential) subject {
 	return subject{a.Scope, g.principal(a, c)}
 }
+
+// anonymous returns the subject of the requests without credentials.
+func (g *Gate) anonymous(a Access) subject { return g.subject(a, origin.Credential{}) }
+
+func subjectOf(grant provenance.Grant) subject { return subject{grant.Scope, grant.Principal} }
 
 // lock serializes the changes of the decision about s.
 func (g *Gate) lock(s subject) (unlock func()) {

@@ -41,7 +41,7 @@ func (r *request) freshness() (f origin.Freshness, reused bool) {
 // withFreshness returns the context for requests with credential c. A token from before a refusal,
 // which a peer may have reported, must not undo that refusal.
 func (g *Gate) withFreshness(ctx context.Context, a Access, c origin.Credential, f origin.Freshness) context.Context {
-	if a.Repository == (origin.Repository{}) {
+	if !a.isRegistry() {
 		return ctx // Only registries issue tokens.
 	}
 	if refusal, ok := g.localRefusal(g.subject(a, c)); ok {

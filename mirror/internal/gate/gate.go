@@ -265,3 +265,5 @@ type Access struct {
 	// Secret is a credential that is part of the URL, such as a signature.
 	Secret string
 }
+
+func (a Access) isRegistry() bool { return a.Repository != origin.Repository{} }

@@ -96,7 +96,7 @@ func (g *Gate) Relay(w http.ResponseWriter, r *http.Request, a Access, q origin.
 	adjust(w.Header(), resp.Header)
 	w.WriteHeader(resp.StatusCode)
 	n, err := io.Copy(w, resp.Body)
-	g.cfg.Cache.Meter.Origin.Add(float64(n))
+	g.countReceived(n)
 	g.cfg.Cache.Meter.Served.Add(float64(n))
 	if err != nil {
 		panic(http.ErrAbortHandler) // or the client would take a part for the whole

@@ -36,7 +36,7 @@ func (g *Gate) prove(d blobs.Digest, grants ...provenance.Grant) {
 func (g *Gate) merge(d blobs.Digest, r provenance.Record) {
 	hidden := g.hides(d)
 	g.Ledger.Merge(d, r, func(grant provenance.Grant) bool {
-		return !g.refusedHere(subject{grant.Scope, grant.Principal}, grant.Time)
+		return !g.refusedHere(subjectOf(grant), grant.Time)
 	})
 	if g.hides(d) != hidden {
 		g.Cache.Reannounce(d)
@@ -78,7 +78,7 @@ func (g *Gate) parsePeerRecord(data []byte) (provenance.Record, bool) {
 	record, err := provenance.Parse(data)
 	record, ok := record.Without(g.Origin.IsLocal)
 	backdate := func(grant *provenance.Grant) {
-		if refusal, ok := g.localRefusal(subject{grant.Scope, grant.Principal}); ok && grant.Time.After(refusal) {
+		if refusal, ok := g.localRefusal(subjectOf(*grant)); ok && grant.Time.After(refusal) {
 			grant.Time = refusal
 		}
 	}

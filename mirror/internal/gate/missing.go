@@ -22,12 +22,12 @@ func isExplicitRefusal(err error) bool {
 
 // wasPublic reports whether the latest decision about anonymous requests is an admission.
 func (g *Gate) wasPublic(a Access) bool {
-	return g.admittedHere(g.subject(a, origin.Credential{}), ever)
+	return g.admittedHere(g.anonymous(a), ever)
 }
 
 // refuseIfHidden suspends credential c if its 404 for q may be a refusal.
 func (g *Gate) refuseIfHidden(ctx context.Context, q Query, c origin.Credential) {
-	if c.Anonymous() || q.Auxiliary || q.Repository == (origin.Repository{}) || g.wasPublic(q.Access) {
+	if c.Anonymous() || q.Auxiliary || !q.isRegistry() || g.wasPublic(q.Access) {
 		return
 	}
 	if earlier, ok := g.latest(ctx, q.Scope, q.Key.For(string(readers)), recheckTimeout); !ok || !earlier.success() {
@@ -43,7 +43,7 @@ func (g *Gate) refuseIfHidden(ctx context.Context, q Query, c origin.Credential)
 // recordMissing records a 404 for the blob to credential c, as a deletion or as a refusal.
 func (r *request) recordMissing(ctx context.Context, c origin.Credential) {
 	g := r.gate
-	if c.Anonymous() || r.Repository == (origin.Repository{}) {
+	if c.Anonymous() || !r.isRegistry() {
 		r.markGone(c)
 		return
 	}
@@ -70,7 +70,7 @@ func (r *request) markGone(c origin.Credential) {
 	g := r.gate
 	s := g.subject(r.Access, c)
 	record := g.Ledger.Get(r.Digest)
-	own := func(grant provenance.Grant) bool { return subject{grant.Scope, grant.Principal} == s }
+	own := func(grant provenance.Grant) bool { return subjectOf(grant) == s }
 	if slices.ContainsFunc(record.Grants, own) || (record.In(r.Scope) && g.admittedHere(s, ever)) {
 		g.Ledger.MarkGone(r.Digest, r.Scope)
 		g.reannounce([]blobs.Digest{r.Digest})

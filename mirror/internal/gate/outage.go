@@ -45,7 +45,7 @@ func (r *request) entitled(ctx context.Context, record provenance.Record) bool {
 		}
 	}
 	for _, grant := range record.Dormant {
-		s := subject{grant.Scope, grant.Principal}
+		s := subjectOf(grant)
 		if r.holds(ctx, credentials, grant) && g.restoredAfter(ctx, s, g.latestRefusal(ctx, s)) {
 			return true
 		}
@@ -74,9 +74,9 @@ func (r *request) holds(ctx context.Context, credentials []origin.Credential, gr
 		return false
 	}
 	if grant.Scope == "" {
-		return !g.suspended(ctx, g.subject(r.Access, origin.Credential{}), ever) || r.anyReader(ctx, credentials)
+		return !g.suspended(ctx, g.anonymous(r.Access), ever) || r.anyReader(ctx, credentials)
 	}
-	return !g.suspended(ctx, subject{grant.Scope, grant.Principal}, grant.Time)
+	return !g.suspended(ctx, subjectOf(grant), grant.Time)
 }
 
 // allowUnrecorded covers the copies whose record does not entitle the client.
@@ -153,7 +153,7 @@ func (r Result) outranks(other Result) bool {
 // lookupOwn returns the latest response to credential c, or the zero value.
 func (g *Gate) lookupOwn(ctx context.Context, a Access, c origin.Credential, key responses.Key) Result {
 	s := g.subject(a, c)
-	r, ok := g.latestOrPinned(ctx, a.Scope, key.For(string(s.Principal)), peerTimeout)
+	r, ok := g.latestOrPinned(ctx, a.Scope, s.nameOf(key), peerTimeout)
 	if !ok {
 		r, ok = g.lookupByHeader(c, key)
 	}

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
 
@@ -46,13 +45,13 @@ func (g *Gate) addToTrail(ctx context.Context, q Query, r Result) {
 	if q.Derive != nil {
 		keys = slices.AppendSeq(keys, maps.Keys(q.Derive(r.Response)))
 	}
-	everyone := g.principal(q.Access, origin.Credential{})
+	everyone := g.anonymous(q.Access)
 	for _, key := range keys {
-		t.add(key.For(string(everyone)), key.For(string(readers)))
+		t.add(everyone.nameOf(key), key.For(string(readers)))
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.refusals[subject{q.Scope, everyone}.refusal()] = true
+	t.refusals[everyone.refusal()] = true
 }
 
 func (t *Trail) add(names ...responses.Name) {

@@ -206,7 +206,7 @@ func (g *Gate) fetch(ctx context.Context, q Query, c origin.Credential) (respons
 	switch e, _ := errors.AsType[*origin.Error](err); {
 	case origin.Denied(err), origin.Hidden(err):
 		if q.Auxiliary { // its refusal suspends nobody
-			g.discard(q.Key.For(string(s.Principal)))
+			g.discard(s.nameOf(q.Key))
 		}
 		return r, err
 	case origin.Missing(err):
@@ -218,7 +218,7 @@ func (g *Gate) fetch(ctx context.Context, q Query, c origin.Credential) (respons
 		return r, errRedacted
 	}
 	if _, public := g.publicSince(q.Access, q.edition(r)); public {
-		g.keep(q, r, g.principal(q.Access, origin.Credential{}))
+		g.keep(q, r, g.anonymous(q.Access).Principal)
 	} else {
 		g.keep(q, r, g.audience(q.Access, c, r)...)
 	}
@@ -298,7 +298,7 @@ func (g *Gate) Sender(q origin.Request) func(context.Context, origin.Credential)
 
 // storedNames returns the names under which the response to credential c may have been stored.
 func (g *Gate) storedNames(a Access, c origin.Credential, key responses.Key) []responses.Name {
-	anonymous := key.For(string(g.principal(a, origin.Credential{})))
+	anonymous := g.anonymous(a).nameOf(key)
 	if c.Anonymous() {
 		return []responses.Name{anonymous}
 	}

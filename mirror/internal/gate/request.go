@@ -101,14 +101,11 @@ func (r *request) runWithConsent(ctx context.Context, use func(b cache.Blob, dir
 		return use(b, true)
 	case r.Consent.inherited && origin.Denied(failure) && r.Consent.Credential != r.Client:
 		// The manifest is public, but this part is not. Start over with all credentials.
-		return (&request{gate: r.gate, Content: r.withoutConsent(), manifest: r.manifest}).run(ctx, use)
+		again := &request{gate: r.gate, Content: r.Content, manifest: r.manifest}
+		again.Consent = nil
+		return again.run(ctx, use)
 	}
 	return err
-}
-
-func (c Content) withoutConsent() Content {
-	c.Consent = nil
-	return c
 }
 
 // consent returns the consent that the request has, or nil.

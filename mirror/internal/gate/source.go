@@ -28,7 +28,7 @@ func (s *source) Open(ctx context.Context, from, to int64) (io.ReadCloser, int64
 	d, err := s.gate.Origin.Open(ctx, q, from, to, s.consent().Size)
 	if err != nil {
 		switch {
-		case (origin.Denied(err) || origin.Hidden(err)) && s.Repository != (origin.Repository{}):
+		case (origin.Denied(err) || origin.Hidden(err)) && s.isRegistry():
 			s.gate.refuse(s.Access, s.credential)
 		case origin.Missing(err):
 			s.recordMissing(ctx, s.credential)
