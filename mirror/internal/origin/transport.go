@@ -111,8 +111,8 @@ func (c *Client) transport(host string) (http.RoundTripper, error) {
 // loadTLS reads the TLS settings of host. It returns nil if there are none.
 func (c *Client) loadTLS(host string) (config *tls.Config, checksum [sha256.Size]byte, err error) {
 	r := c.registries[host]
-	cas, pairs := c.certificateFiles(host)
-	if len(cas) == 0 && len(pairs) == 0 && !r.InsecureSkipVerify {
+	cas := c.caFiles(host)
+	if len(cas) == 0 && r.Cert == "" && !r.InsecureSkipVerify {
 		return nil, checksum, nil
 	}
 	config = &tls.Config{InsecureSkipVerify: r.InsecureSkipVerify}
@@ -132,38 +132,33 @@ func (c *Client) loadTLS(host string) (config *tls.Config, checksum [sha256.Size
 		}
 		hash.Write(pem)
 	}
-	for _, p := range pairs {
-		pair, err := p.load()
+	if r.Cert != "" {
+		pair, err := r.loadKeyPair()
 		if err != nil {
-			return nil, checksum, fmt.Errorf("client certificate %s: %w", p.cert, err)
+			return nil, checksum, fmt.Errorf("client certificate %s: %w", r.Cert, err)
 		}
-		config.Certificates = append(config.Certificates, pair)
+		config.Certificates = []tls.Certificate{pair}
 		hash.Write(pair.Certificate[0])
 	}
 	return config, [sha256.Size]byte(hash.Sum(nil)), nil
 }
 
-type keyPair struct{ cert, key string }
-
-func (p keyPair) load() (tls.Certificate, error) {
-	cert, certErr := input.ReadPEM(p.cert)
-	key, keyErr := input.ReadPEM(p.key)
+func (r Registry) loadKeyPair() (tls.Certificate, error) {
+	cert, certErr := input.ReadPEM(r.Cert)
+	key, keyErr := input.ReadPEM(cmp.Or(r.Key, r.Cert))
 	if err := cmp.Or(certErr, keyErr); err != nil {
 		return tls.Certificate{}, err
 	}
 	return tls.X509KeyPair(cert, key)
 }
 
-// certificateFiles lists the configured files of host, and the CA files in the runtimes'
+// caFiles lists the configured CA file of host, and the CA files in the runtimes'
 // directories. Client certificates in those directories are not used: they would give the runtime's
 // identity to every client of the mirror.
-func (c *Client) certificateFiles(host string) (cas []string, pairs []keyPair) {
+func (c *Client) caFiles(host string) (cas []string) {
 	r := c.registries[host]
 	if r.CA != "" {
 		cas = append(cas, r.CA)
-	}
-	if r.Cert != "" {
-		pairs = append(pairs, keyPair{r.Cert, cmp.Or(r.Key, r.Cert)})
 	}
 	if r.upstream != nil {
 		host = r.upstream.Host
@@ -185,5 +180,5 @@ func (c *Client) certificateFiles(host string) (cas []string, pairs []keyPair) {
 			}
 		}
 	}
-	return cas, pairs
+	return cas
 }
