@@ -135,18 +135,14 @@ func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// Content from all origins shares one web origin here, so browsers must not run any of it.
 	w.Header().Set("Content-Security-Policy", "sandbox; default-src 'none'")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	switch {
+	switch handler := m.handlerFor(r.URL.Path); {
 	case proxied, files.IsURL(r.URL.Path):
 		if !m.cfg.Private && !m.unshared.Swap(true) {
 			logger.Warn("the overlay is open, so this host caches files by URL for itself alone; make the overlay private to share them")
 		}
 		files.URLHandler{Gate: m.gate, Proxy: proxied}.ServeHTTP(w, r)
-	case strings.HasPrefix(r.URL.Path, "/v2/"):
-		registry.Handler{Gate: m.gate}.ServeHTTP(w, r)
-	case strings.HasPrefix(r.URL.Path, hub.Prefix+"/"):
-		m.models.ServeHTTP(w, r)
-	case strings.HasPrefix(r.URL.Path, files.Prefix):
-		files.Handler{Gate: m.gate}.ServeHTTP(w, r)
+	case handler != nil:
+		handler.ServeHTTP(w, r)
 	default:
 		http.NotFound(w, r)
 	}
@@ -175,7 +171,7 @@ func (m *Mirror) isAddressed(r *http.Request) bool {
 	local, isTCP := addr.(*net.TCPAddr)
 	switch {
 	case addr == nil: // The request is not from the network, so a program has passed it to the mirror.
-		return isRoute(r.URL.Path)
+		return files.IsURL(r.URL.Path) || m.handlerFor(r.URL.Path) != nil
 	case !m.acceptsHost(r):
 		return false
 	case files.IsURL(r.URL.Path) && r.URL.Port() != "": // The path names its origin, and a NAT may have changed the port.
@@ -189,8 +185,17 @@ func (m *Mirror) isAddressed(r *http.Request) bool {
 	return slices.ContainsFunc(addrs, local.IP.Equal)
 }
 
-func isRoute(path string) bool {
-	return files.IsURL(path) || slices.ContainsFunc([]string{"/v2/", hub.Prefix + "/", files.Prefix}, func(p string) bool { return strings.HasPrefix(path, p) })
+// handlerFor returns the handler of the API that has a path, or nil.
+func (m *Mirror) handlerFor(path string) http.Handler {
+	switch {
+	case strings.HasPrefix(path, "/v2/"):
+		return registry.Handler{Gate: m.gate}
+	case strings.HasPrefix(path, hub.Prefix+"/"):
+		return m.models
+	case strings.HasPrefix(path, files.Prefix):
+		return files.Handler{Gate: m.gate}
+	}
+	return nil
 }
 
 // acceptsHost reports whether the Host header of r is safe from DNS rebinding.

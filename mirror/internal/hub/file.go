@@ -32,7 +32,9 @@ func (q *request) serveFile() error {
 	head, err := q.describeFile()
 	if e, ok := errors.AsType[*origin.Error](err); ok && q.r.Method == http.MethodGet && len(e.Text) == 0 && !origin.Unavailable(err) {
 		// The response was to a HEAD request. The hub repeats its message in a header.
-		return &origin.Error{Status: e.Status, Header: withContentType(e.Header, "text/plain; charset=utf-8"), Text: []byte(e.Header.Get("X-Error-Message"))}
+		header := e.Header.Clone()
+		header.Set("Content-Type", "text/plain; charset=utf-8")
+		return &origin.Error{Status: e.Status, Header: header, Text: []byte(e.Header.Get("X-Error-Message"))}
 	}
 	if err != nil {
 		return err
@@ -46,12 +48,6 @@ func (q *request) serveFile() error {
 		return nil
 	}
 	return q.serveSmallFile(head)
-}
-
-func withContentType(h http.Header, value string) http.Header {
-	h = h.Clone()
-	h.Set("Content-Type", value)
-	return h
 }
 
 // describeFile returns the hub's response to a HEAD request for the file.
@@ -86,7 +82,7 @@ func (q *request) describeFile() (gate.Result, error) {
 // pinnedURL returns the URL of the file at the commit that head reports, so that a push between the
 // two requests does not mix two versions.
 func (q *request) pinnedURL(head gate.Result) string {
-	if commit := head.Header.Get("X-Repo-Commit"); commitForm.MatchString(commit) {
+	if commit := commitOf(head.Response); commit != "" {
 		return q.url + q.resource.at(commit).target()
 	}
 	return q.url + q.target

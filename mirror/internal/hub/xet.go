@@ -52,7 +52,7 @@ func appendWithoutXet(out []byte, value gjson.Result) []byte {
 	}
 	out = append(out, brackets[0])
 	first := true
-	value.ForEach(func(key, element gjson.Result) bool {
+	for key, element := range value.ForEach {
 		if !first {
 			out = append(out, ',')
 		}
@@ -60,8 +60,7 @@ func appendWithoutXet(out []byte, value gjson.Result) []byte {
 			out = append(append(out, key.Raw...), ':')
 		}
 		out = appendWithoutXet(out, element)
-		return true
-	})
+	}
 	return append(out, brackets[1])
 }
 

@@ -165,16 +165,12 @@ func (c *Client) do(ctx context.Context, method, target string, header http.Head
 		}
 		next, err := r.URL.Parse(w.header.Get("Location"))
 		if err != nil || next.Host != mirrorHost {
-			return nil, fmt.Errorf("it redirects to another host, which the mirror does not follow: %.100s", withoutQuery(w.header.Get("Location")))
+			withoutQuery, _, _ := strings.Cut(w.header.Get("Location"), "?")
+			return nil, fmt.Errorf("it redirects to another host, which the mirror does not follow: %.100s", withoutQuery)
 		}
 		target = next.RequestURI()
 	}
 	return nil, errors.New("too many redirects")
-}
-
-func withoutQuery(u string) string {
-	u, _, _ = strings.Cut(u, "?")
-	return u
 }
 
 type writerFunc func([]byte) (int, error)

@@ -103,8 +103,8 @@ func (r Record) Without(match func(origin string) bool) (_ Record, ok bool) {
 		return r, ok
 	}
 	from := func(g Grant) bool { return match(g.Origin) }
-	r.Origins = slices.DeleteFunc(slices.Clone(r.Origins), match)
-	r.Locations = slices.DeleteFunc(slices.Clone(r.Locations), func(l Location) bool { return match(l.Origin) })
+	r.Origins = without(r.Origins, match)
+	r.Locations = without(r.Locations, func(l Location) bool { return match(l.Origin) })
 	r.Grants, r.Dormant = without(r.Grants, from), without(r.Dormant, from)
 	return r, ok && r.Known()
 }
@@ -133,7 +133,7 @@ func (r Record) withLocation(l Location) Record {
 			return r
 		}
 	}
-	others := slices.DeleteFunc(slices.Clone(r.Locations), func(old Location) bool { return old.Scope == l.Scope })
+	others := without(r.Locations, func(old Location) bool { return old.Scope == l.Scope })
 	r.Locations = append(others[max(len(others)+1-maxLocations, 0):], l)
 	return r
 }
@@ -156,9 +156,9 @@ func (r Record) with(g Grant) Record {
 	return r
 }
 
-// without returns a copy of grants without those that match.
-func without(grants []Grant, match func(Grant) bool) []Grant {
-	return slices.DeleteFunc(slices.Clone(grants), match)
+// without returns a copy of list without the elements that match.
+func without[T any](list []T, match func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(list), match)
 }
 
 // Follows reports whether time t is after a refusal. A time in the future is from a wrong clock.
