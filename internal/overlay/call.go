@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/routing"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
 	"github.com/tapestry-dolr/tapestry/internal/p2p"
@@ -70,6 +71,19 @@ func (n *Node) WithTimeFraction(ctx context.Context, fraction float64) (context.
 		stop()
 		cancel()
 	}
+}
+
+// CallEach calls f with each of items, up to limit at a time, and waits for all calls.
+func CallEach[T any](items []T, limit int, f func(T)) {
+	var calls errgroup.Group
+	calls.SetLimit(limit)
+	for _, item := range items {
+		calls.Go(func() error {
+			f(item)
+			return nil
+		})
+	}
+	_ = calls.Wait() // always nil
 }
 
 // A Request builds a message for the core, given the call number and the deadline.

@@ -16,6 +16,11 @@ type (
 // Handle registers the handler of an application. A zero Handler removes it.
 func (n *Node) Handle(app string, h Handler) { n.P2P.Apps.Handle(app, h) }
 
+// HandleFunc is like Handle, for an application that has only messages.
+func (n *Node) HandleFunc(app string, deliver func(context.Context, Inbound) ([]byte, error)) {
+	n.Handle(app, Handler{Deliver: deliver})
+}
+
 // HandleMerge registers the function that merges an application's replies. A nil m removes it.
 func (n *Node) HandleMerge(app string, m Merge) { n.P2P.Apps.HandleMerge(app, m) }
 

@@ -208,23 +208,17 @@ func (n *Node) decode(r env.Replica) (*decodedServer, error) {
 	if err != nil {
 		return nil, err
 	}
-	info, err := addrInfo(record)
+	id, err := peer.IDFromBytes(record.Peer)
+	if err != nil {
+		return nil, fmt.Errorf("node record: peer: %w", err)
+	}
+	addrs, err := AddrsOf(record)
 	if err != nil {
 		return nil, err
 	}
-	s := &decodedServer{r.Record, record, info}
+	s := &decodedServer{r.Record, record, peer.AddrInfo{ID: id, Addrs: addrs}}
 	n.servers.Add(r.Server, s)
 	return s, nil
-}
-
-// addrInfo parses the peer ID and addresses in a node record.
-func addrInfo(rec *wire.NodeRecord) (peer.AddrInfo, error) {
-	id, err := peer.IDFromBytes(rec.Peer)
-	if err != nil {
-		return peer.AddrInfo{}, fmt.Errorf("node record: peer: %w", err)
-	}
-	addrs, err := AddrsOf(rec)
-	return peer.AddrInfo{ID: id, Addrs: addrs}, err
 }
 
 // AddrsOf parses the addresses in a node record, up to the first invalid one.

@@ -145,7 +145,7 @@ func (n *Node) Gather(ctx context.Context, to Prefix, app string, question []byt
 		return Gathered{}, err
 	}
 	n.addDoubt(out, to)
-	g := Gathered{Nodes: out.Spread.Handled, Reached: out.Spread.Reached, Failed: out.Spread.Failed}
+	g := Gathered{Nodes: out.Spread.Handled, Reached: out.Spread.Reached}
 	merge := n.MergerOf(app)
 	if merge == nil {
 		return Gathered{}, &OpError{Op: "gather", Err: ErrNoHandler} // The Merger was removed meanwhile.
@@ -155,11 +155,9 @@ func (n *Node) Gather(ctx context.Context, to Prefix, app string, question []byt
 	for _, i := range slices.Sorted(maps.Keys(rejected)) {
 		from := out.Sources[i]
 		g.Nodes = max(0, g.Nodes-int(from.Nodes))
-		g.Failed++
-		if len(out.Unanswered) < wire.MaxUnanswered {
-			out.Unanswered = append(out.Unanswered, &wire.Unanswered{Prefix: from.Prefix, Digits: from.Digits, Why: rejected[i]})
-		}
+		addMissing(out, Prefix{wire.ID(from.Prefix), int(from.Digits)}, rejected[i])
 	}
+	g.Failed = out.Spread.Failed
 	for _, u := range out.Unanswered {
 		if p, err := PrefixOf(idspace.ID(u.Prefix), int(u.Digits)); err == nil {
 			g.Missing = append(g.Missing, &wire.Unanswered{Prefix: p.ID[:], Digits: u.Digits, Why: u.Why})

@@ -117,7 +117,7 @@ func (n *Node) Start(cfg p2p.Config) (err error) {
 	}
 	n.P2P, err = p2p.New(n.Host, cfg)
 	if err == nil {
-		n.Handle(serversApp, Handler{Deliver: n.handleServersQuery})
+		n.HandleFunc(serversApp, n.handleServersQuery)
 	}
 	return err
 }
