@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
 	"github.com/tapestry-dolr/tapestry/internal/core/roster"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
@@ -46,15 +44,9 @@ func (s *Service) inform(ctx context.Context, hosts []Member) {
 	ctx, cancel := s.node.WithTimeFraction(ctx, 0.2)
 	defer cancel()
 	notice := encodeNotice(s.Keeper.Roster())
-	var sends errgroup.Group
-	sends.SetLimit(maxQueries)
-	for _, m := range hosts {
-		sends.Go(func() error {
-			_, err := s.node.SendTo(ctx, m.ID, noticeApp, notice)
-			return err
-		})
-	}
-	_ = sends.Wait() // The next survey shows the result.
+	overlay.CallEach(hosts, maxQueries, func(m Member) {
+		_, _ = s.node.SendTo(ctx, m.ID, noticeApp, notice) // The next survey shows the result.
+	})
 }
 
 // encodeNotice returns the whole roster if that fits in a message, and otherwise the latest

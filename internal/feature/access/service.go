@@ -108,12 +108,12 @@ func (s *Service) Start() {
 	if err := s.CheckKey(nil); errors.Is(err, errWrongKey) || (err != nil && !errors.Is(err, ErrNotSigner)) {
 		logger.Warnw("cannot use signer.key", "error", err)
 	}
-	s.node.Handle(redeemApp, overlay.Handler{Deliver: s.handleRedeem})
-	s.node.Handle(reportApp, overlay.Handler{Deliver: s.handleReport})
-	s.node.Handle(noticeApp, overlay.Handler{Deliver: s.handleNotice})
-	s.node.Handle(rostersync.PassApp, overlay.Handler{Deliver: func(context.Context, overlay.Inbound) ([]byte, error) {
+	s.node.HandleFunc(redeemApp, s.handleRedeem)
+	s.node.HandleFunc(reportApp, s.handleReport)
+	s.node.HandleFunc(noticeApp, s.handleNotice)
+	s.node.HandleFunc(rostersync.PassApp, func(context.Context, overlay.Inbound) ([]byte, error) {
 		return s.Keeper.Pass(), nil
-	}})
+	})
 	s.node.Spawn(s.met.keepSaved)
 	s.node.Spawn(func(ctx context.Context) {
 		if s.node.WaitReady(ctx) == nil {

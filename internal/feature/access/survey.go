@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/tapestry-dolr/tapestry/internal/core/roster"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/p2p/rostersync"
@@ -70,8 +68,6 @@ func (s *Service) queryNodes(ctx context.Context) (all []*runningNode, complete 
 	asking, cancel := s.node.WithTimeFraction(ctx, 0.7)
 	defer cancel()
 	all = []*runningNode{{s.node.Self, s.Introduction().Name, s.report()}}
-	var queries errgroup.Group
-	queries.SetLimit(maxQueries)
 	for _, info := range list {
 		if info.ID == s.node.Self {
 			continue
@@ -81,15 +77,13 @@ func (s *Service) queryNodes(ctx context.Context) (all []*runningNode, complete 
 			n.name = name
 		}
 		all = append(all, n)
-		queries.Go(func() error {
-			n.report = s.queryReport(asking, n.id)
-			if n.name == "" && n.report != nil && roster.ValidName(n.report.Name) { // A program has no attribute.
-				n.name = n.report.Name
-			}
-			return nil
-		})
 	}
-	_ = queries.Wait() // always nil
+	overlay.CallEach(all[1:], maxQueries, func(n *runningNode) {
+		n.report = s.queryReport(asking, n.id)
+		if n.name == "" && n.report != nil && roster.ValidName(n.report.Name) { // A program has no attribute.
+			n.name = n.report.Name
+		}
+	})
 	return all, err == nil && len(missing) == 0
 }
 

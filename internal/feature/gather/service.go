@@ -28,7 +28,7 @@ type Service struct {
 func New(n *overlay.Node) *Service { return &Service{n, NewCache[overlay.Gathered](cacheSize)} }
 
 // Start registers the handler.
-func (s *Service) Start() { s.node.Handle(gatherApp, overlay.Handler{Deliver: s.handle}) }
+func (s *Service) Start() { s.node.HandleFunc(gatherApp, s.handle) }
 
 // Stop aborts the queries for other nodes, and waits for them.
 func (s *Service) Stop() { s.cache.Stop() }

@@ -6,7 +6,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -28,8 +28,7 @@ type Delegation struct {
 	syncMu  job.Mutex // serializes calls of Sync
 	objects objectSet
 
-	mu     sync.Mutex
-	record *Record // nil while the guest is hidden
+	record atomic.Pointer[Record] // nil while the guest is hidden
 }
 
 // Delegation returns the delegation of p, and creates it if necessary.
@@ -44,20 +43,15 @@ func (s *Service) Delegation(p peer.ID) *Delegation {
 
 // SetRecord sets the verified record that is returned to requesters. A nil record hides the guest;
 // its objects stay published.
-func (d *Delegation) SetRecord(r *Record) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.record = r
-}
+func (d *Delegation) SetRecord(r *Record) { d.record.Store(r) }
 
 // signedRecord returns the guest's record, or nil if the guest is hidden or the record has expired.
 func (d *Delegation) signedRecord() *wire.GuestWord {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.record == nil || !d.record.Until.After(time.Now()) {
+	r := d.record.Load()
+	if r == nil || !r.Until.After(time.Now()) {
 		return nil
 	}
-	return d.record.Signed
+	return r.Signed
 }
 
 // Sync makes list the guest's complete list of objects, and returns their number. It reads all of

@@ -8,7 +8,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/tapestry-dolr/tapestry/internal/feature/hosted"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
@@ -38,15 +37,7 @@ func (s *Service) monitor(ctx context.Context) {
 	defer s.node.Host.Notify(notifiee)()
 	ticker := time.Tick(dialInterval)
 	for ctx.Err() == nil {
-		var dials errgroup.Group
-		dials.SetLimit(maxConcurrentDials)
-		for _, latest := range s.store.Latest() {
-			dials.Go(func() error {
-				s.dial(ctx, latest)
-				return nil
-			})
-		}
-		_ = dials.Wait() // always nil
+		overlay.CallEach(s.store.Latest(), maxConcurrentDials, func(latest *Record) { s.dial(ctx, latest) })
 		select {
 		case <-ticker:
 		case <-ctx.Done():

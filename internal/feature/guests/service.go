@@ -88,8 +88,8 @@ func OpenService(ctx context.Context, n *overlay.Node, p *publisher.Publisher, c
 // Start registers the handlers, and starts publishing for and monitoring the guests in the store.
 func (s *Service) Start() {
 	if s.cfg.Enabled() {
-		s.node.Handle(guestApp, overlay.Handler{Deliver: s.handleProvidersQuery})
-		s.node.Handle(DelegateApp, overlay.Handler{Deliver: s.handleDelegationQuery})
+		s.node.HandleFunc(guestApp, s.handleProvidersQuery)
+		s.node.HandleFunc(DelegateApp, s.handleDelegationQuery)
 	}
 	if s.cfg.MaxObjects > 0 {
 		s.node.GoWhenReady(s.group, s.reconcile)

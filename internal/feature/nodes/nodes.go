@@ -59,7 +59,7 @@ func New(n *overlay.Node, g *gather.Service) *Service {
 
 // Start registers the handlers.
 func (s *Service) Start() {
-	s.node.Handle(App, overlay.Handler{Deliver: s.handle})
+	s.node.HandleFunc(App, s.handle)
 	s.node.HandleMerge(App, mergeNodes)
 }
 

@@ -33,7 +33,7 @@ type Service struct {
 func New(n *overlay.Node, g *guests.Service) *Service { return &Service{n, g} }
 
 // Start registers the handler.
-func (s *Service) Start() { s.node.Handle(overlay.PeerApp, overlay.Handler{Deliver: s.handleQuery}) }
+func (s *Service) Start() { s.node.HandleFunc(overlay.PeerApp, s.handleQuery) }
 
 // Find returns the addresses of p, or routing.ErrNotFound.
 func (s *Service) Find(ctx context.Context, p peer.ID) (peer.AddrInfo, error) {

@@ -24,7 +24,7 @@ func (p *Publisher) removal(c change) change {
 		if !p.mayBePartitioned() {
 			keys = slices.Collect(maps.Keys(failed))
 		}
-		if err := removal.End(ctx, keys); err != nil {
+		if _, err := removal.End(ctx, keys); err != nil {
 			logger.Warnw("cannot journal unacknowledged withdrawals", "objects", len(keys), "error", err)
 		}
 	}

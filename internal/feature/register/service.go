@@ -61,8 +61,8 @@ func OpenService(ctx context.Context, n *overlay.Node, p *publisher.Publisher) (
 
 // Start registers the handlers and starts the background work.
 func (s *Service) Start() {
-	s.node.Handle(App, overlay.Handler{Deliver: s.handleRequest})
-	s.node.Handle(voteLogApp, overlay.Handler{Deliver: s.handleVoteLog})
+	s.node.HandleFunc(App, s.handleRequest)
+	s.node.HandleFunc(voteLogApp, s.handleVoteLog)
 	if s.member != nil {
 		s.member.start()
 	}

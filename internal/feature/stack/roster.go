@@ -24,10 +24,7 @@ func (s storedRoster) Load() ([]byte, error) {
 	if errors.Is(err, datastore.ErrNotFound) {
 		return nil, fs.ErrNotExist
 	}
-	if err != nil {
-		return nil, overlay.DatastoreError(err)
-	}
-	return b, nil
+	return b, overlay.DatastoreError(err)
 }
 
 func (s storedRoster) Save(b []byte) error {

@@ -10,9 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 )
 
@@ -53,25 +52,19 @@ func (s *Service) handOverOnce(ctx context.Context, keys []string) map[string]er
 	neighbors := s.neighborIDs()
 	cutOff := len(neighbors) == 0 && (s.node.P2P.MayBeCutOff(resyncInterval) || s.node.P2P.IsSeeking())
 	c := &copier{Service: s, timeout: handoverTimeout, handover: true}
-	var sending errgroup.Group
-	sending.SetLimit(maxConcurrentSends)
 	var mu sync.Mutex
 	failed := make(map[string]error)
-	for _, key := range keys {
-		sending.Go(func() error {
-			err := errCutOff
-			if !cutOff {
-				err = c.handOver(ctx, key, neighbors)
-			}
-			if err != nil {
-				mu.Lock()
-				defer mu.Unlock()
-				failed[key] = err
-			}
-			return nil
-		})
-	}
-	_ = sending.Wait() // always nil
+	overlay.CallEach(keys, maxConcurrentSends, func(key string) {
+		err := errCutOff
+		if !cutOff {
+			err = c.handOver(ctx, key, neighbors)
+		}
+		if err != nil {
+			mu.Lock()
+			defer mu.Unlock()
+			failed[key] = err
+		}
+	})
 	return failed
 }
 

@@ -28,15 +28,12 @@ func (s *Service) handle(ctx context.Context, in overlay.Inbound) ([]byte, error
 	return wire.Pack(reply), nil
 }
 
-func (s *Service) sendToRoot(ctx context.Context, salted idspace.ID, request *wire.ValueRequest) (*wire.ValueReply, error) {
-	return valueReply(s.node.Query(ctx, salted, valueApp, wire.Pack(request)))
-}
+// A queryFunc sends one message. It is overlay.Node.Query or overlay.Node.SendTo.
+type queryFunc func(ctx context.Context, to idspace.ID, app string, payload []byte) (overlay.Delivery, error)
 
-func (s *Service) sendToNode(ctx context.Context, to idspace.ID, request *wire.ValueRequest) (*wire.ValueReply, error) {
-	return valueReply(s.node.SendTo(ctx, to, valueApp, wire.Pack(request)))
-}
-
-func valueReply(d overlay.Delivery, err error) (*wire.ValueReply, error) {
+// call sends a request that fits in one message, and decodes the reply.
+func (query queryFunc) call(ctx context.Context, to idspace.ID, request *wire.ValueRequest) (*wire.ValueReply, error) {
+	d, err := query(ctx, to, valueApp, wire.Pack(request))
 	if err != nil {
 		return nil, err
 	}

@@ -93,10 +93,7 @@ func (c *pageCache) page(p *wire.ValuePage) (*wire.ValueReply, error) {
 	return reply, nil
 }
 
-// A queryFunc sends one request. It is sendToRoot or sendToNode.
-type queryFunc func(context.Context, idspace.ID, *wire.ValueRequest) (*wire.ValueReply, error)
-
-// exchange is like query, but the values in the request and the reply may have any size.
+// exchange is like call, but the values in the request and the reply may have any size.
 func (query queryFunc) exchange(ctx context.Context, to idspace.ID, m *wire.ValueRequest) (*wire.ValueReply, error) {
 	reply, err := query.send(ctx, to, m)
 	if err != nil || reply.Page == nil {
@@ -104,7 +101,7 @@ func (query queryFunc) exchange(ctx context.Context, to idspace.ID, m *wire.Valu
 	}
 	for first := reply.Page; len(reply.Value) < int(first.Size); {
 		next := &wire.ValuePage{Digest: first.Digest, Size: first.Size, Offset: uint32(len(reply.Value))}
-		more, err := query(ctx, to, &wire.ValueRequest{Key: m.Key, Page: next})
+		more, err := query.call(ctx, to, &wire.ValueRequest{Key: m.Key, Page: next})
 		if err != nil {
 			return nil, err
 		}
@@ -122,20 +119,20 @@ func (query queryFunc) exchange(ctx context.Context, to idspace.ID, m *wire.Valu
 // send sends m, in pages if necessary, and returns the last reply.
 func (query queryFunc) send(ctx context.Context, to idspace.ID, m *wire.ValueRequest) (reply *wire.ValueReply, err error) {
 	if len(m.Value) <= wire.MaxValuePage {
-		return query(ctx, to, m)
+		return query.call(ctx, to, m)
 	}
 	for offset, sum := 0, digest(m.Value); offset < len(m.Value) && err == nil; offset += wire.MaxValuePage {
 		part := &wire.ValueRequest{Key: m.Key, AgeS: m.AgeS, Exempt: m.Exempt, Handover: m.Handover}
 		part.Value, part.Page = pageOf(m.Value, sum, offset)
-		reply, err = query(ctx, to, part)
+		reply, err = query.call(ctx, to, part)
 	}
 	return reply, err
 }
 
 func (s *Service) askRoot(ctx context.Context, at idspace.ID, m *wire.ValueRequest) (*wire.ValueReply, error) {
-	return queryFunc(s.sendToRoot).exchange(ctx, at, m)
+	return queryFunc(s.node.Query).exchange(ctx, at, m)
 }
 
 func (s *Service) askNode(ctx context.Context, to idspace.ID, m *wire.ValueRequest) (*wire.ValueReply, error) {
-	return queryFunc(s.sendToNode).exchange(ctx, to, m)
+	return queryFunc(s.node.SendTo).exchange(ctx, to, m)
 }

@@ -287,16 +287,14 @@ type copier struct {
 	timeout  time.Duration
 	handover bool
 
-	mu     sync.Mutex
-	failed map[idspace.ID]error
+	failed sync.Map // the error of each node to skip, by ID
 }
 
 // copy makes sure that the target has v, and reports whether it succeeded. It stores an error in
 // *errp.
 func (c *copier) copy(ctx context.Context, key string, v Value, to target, errp *error) bool {
-	c.mu.Lock()
-	err := c.failed[to.node]
-	c.mu.Unlock()
+	failure, _ := c.failed.Load(to.node)
+	err, _ := failure.(error)
 	if err == nil {
 		within, cancel := context.WithTimeout(ctx, c.timeout)
 		began := time.Now()
@@ -304,9 +302,9 @@ func (c *copier) copy(ctx context.Context, key string, v Value, to target, errp 
 		cancel()
 		if err != nil && !to.node.IsZero() {
 			slow := time.Since(began) > c.timeout/2
-			left := to.rootOf.IsZero() && c.hasLeft(err)
+			left := to.rootOf.IsZero() && (isRemote(err, errLeaving) || errors.Is(err, overlay.ErrNoRoute))
 			if slow || left {
-				c.skip(to.node, err)
+				c.failed.Store(to.node, err)
 			}
 		}
 	}
@@ -314,20 +312,6 @@ func (c *copier) copy(ctx context.Context, key string, v Value, to target, errp 
 		*errp = err
 	}
 	return err == nil
-}
-
-func (c *copier) skip(id idspace.ID, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.failed == nil {
-		c.failed = make(map[idspace.ID]error)
-	}
-	c.failed[id] = err
-}
-
-// hasLeft reports whether err comes from a node that is leaving or has left.
-func (s *Service) hasLeft(err error) bool {
-	return isRemote(err, errLeaving) || errors.Is(err, overlay.ErrNoRoute)
 }
 
 // offer sends v to the target, unless a probe shows that the target already has it.

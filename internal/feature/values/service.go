@@ -92,7 +92,7 @@ func (s *Service) Adopt(ctx context.Context, prefix string) error {
 
 // Start registers the handlers and starts the background work.
 func (s *Service) Start() {
-	s.node.Handle(valueApp, overlay.Handler{Deliver: s.handle})
+	s.node.HandleFunc(valueApp, s.handle)
 	s.SetWeigher(counterApp, func([]byte) int { return 0 }) // The limit on writers bounds a counter.
 	s.node.HandleMerge(counterApp, mergeCounters)
 	s.node.GoWhenReady(s.group, s.replicate)

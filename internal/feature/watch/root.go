@@ -77,11 +77,8 @@ func (s *Service) handleSubscribe(_ context.Context, in overlay.Inbound) ([]byte
 	if err != nil {
 		return nil, err
 	}
-	salt := 0
-	for salt < s.node.Roots && s.keyOf(r.object, salt) != in.Key {
-		salt++
-	}
-	if salt == s.node.Roots {
+	salt := slices.Index(s.node.SaltedKeys(r.object.GUID), in.Key)
+	if salt < 0 {
 		return nil, errNotRoot
 	}
 	// Subscribe first, so that no change falls between the digest and the subscription.

@@ -68,8 +68,8 @@ func New(n *overlay.Node, p *providers.Service) *Service {
 
 // Start registers the handlers, and starts the work of a root.
 func (s *Service) Start() {
-	s.node.Handle(SubscribeApp, overlay.Handler{Deliver: s.handleSubscribe})
-	s.node.Handle(NotifyApp, overlay.Handler{Deliver: s.handleNotify})
+	s.node.HandleFunc(SubscribeApp, s.handleSubscribe)
+	s.node.HandleFunc(NotifyApp, s.handleNotify)
 	s.group.Go(s.serveSubscriptions)
 }
 

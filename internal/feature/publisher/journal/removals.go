@@ -39,13 +39,8 @@ func (r Removal) Begin(ctx context.Context, e *Entries) error {
 }
 
 // End records the unacknowledged objects as Withdrawn, unless they have been published again, and
-// deletes the removal. The caller must not hold their locks.
-func (r Removal) End(ctx context.Context, unacknowledged []pointers.Key) error {
-	_, err := r.end(ctx, unacknowledged)
-	return err
-}
-
-func (r Removal) end(ctx context.Context, unacknowledged []pointers.Key) (withdrawn []pointers.Key, err error) {
+// deletes the removal. It returns those that it has recorded. The caller must not hold their locks.
+func (r Removal) End(ctx context.Context, unacknowledged []pointers.Key) (withdrawn []pointers.Key, err error) {
 	e := r.journal.Lock(unacknowledged...)
 	defer e.Unlock()
 	withdrawn, err = e.change(ctx, Withdrawn, func(was State) bool { return was == None })
@@ -70,7 +65,7 @@ func (j *Journal) recoverRemovals(ctx context.Context, records *Records) error {
 		interrupted[Removal{j, at}] = keys
 	}
 	for r, keys := range interrupted { // unordered: the result is a set
-		withdrawn, _ := r.end(ctx, keys) // A full disk must not prevent a start. The next Open retries.
+		withdrawn, _ := r.End(ctx, keys) // A full disk must not prevent a start. The next Open retries.
 		for _, key := range withdrawn {
 			records.add(Record{Key: key, State: Withdrawn})
 		}

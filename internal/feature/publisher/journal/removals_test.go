@@ -19,7 +19,8 @@ func TestRemovalSurvivesCrash(t *testing.T) {
 		err := errors.Join(e.MarkPublishedAs(ctx, list), r.Begin(ctx, e), e.Only(keys[:1]).MarkPublished(ctx))
 		e.Unlock()
 		if ended {
-			err = errors.Join(err, r.End(ctx, keys[:2]))
+			_, endErr := r.End(ctx, keys[:2])
+			err = errors.Join(err, endErr)
 		}
 		if err != nil {
 			t.Fatal(err)
