@@ -231,5 +231,13 @@ func retriedError(ctx context.Context, err error) error {
 	return publicError(err)
 }
 
+// opError wraps the error of a method that concerns no particular ID. It returns nil if err is nil.
+func opError(op string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &OpError{Op: op, Err: publicError(err)}
+}
+
 // publicResult applies publicError to the results of a call.
 func publicResult[T any](v T, err error) (T, error) { return v, publicError(err) }

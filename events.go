@@ -3,6 +3,7 @@ package tapestry
 import (
 	"context"
 	"errors"
+	"reflect"
 	"slices"
 	"time"
 
@@ -84,42 +85,37 @@ const (
 
 // eventEmitters emit a node's events on the host's bus.
 type eventEmitters struct {
-	byState    map[env.NeighborState]event.Emitter
-	ready      event.Emitter
-	attributes event.Emitter
-	done       chan struct{} // closed after the last event has been emitted
+	byType map[reflect.Type]event.Emitter
+	done   chan struct{} // closed after the last event has been emitted
 }
 
 // newEventEmitters opens an emitter for each event type.
 func newEventEmitters(bus event.Bus) (*eventEmitters, error) {
-	b := &eventEmitters{byState: map[env.NeighborState]event.Emitter{}, done: make(chan struct{})}
-	var err error
-	b.ready, err = bus.Emitter(new(EvtReady), eventbus.Stateful)
-	if err != nil {
-		return nil, err
-	}
-	b.attributes, err = bus.Emitter(new(EvtNeighborAttributes))
-	if err != nil {
-		return nil, errors.Join(err, b.ready.Close())
-	}
-	for state, typ := range map[env.NeighborState]any{
-		env.NeighborJoined: new(EvtNeighborJoined), env.NeighborAlive: new(EvtNeighborAlive),
-		env.NeighborSuspected: new(EvtNeighborSuspected), env.NeighborDead: new(EvtNeighborDead),
-		env.NeighborLeft: new(EvtNeighborLeft), env.NeighborUnlinked: new(EvtNeighborUnlinked),
-		env.NeighborRenewed: new(EvtNeighborChanged), env.NeighborCutOff: new(EvtNeighborCutOff),
+	b := &eventEmitters{byType: map[reflect.Type]event.Emitter{}, done: make(chan struct{})}
+	for _, typ := range []any{
+		new(EvtReady), new(EvtNeighborAttributes), new(EvtNeighborChanged),
+		new(EvtNeighborJoined), new(EvtNeighborAlive), new(EvtNeighborSuspected), new(EvtNeighborDead),
+		new(EvtNeighborLeft), new(EvtNeighborUnlinked), new(EvtNeighborCutOff),
 	} {
-		e, err := bus.Emitter(typ)
+		var opts []event.EmitterOpt
+		if _, isReady := typ.(*EvtReady); isReady {
+			opts = append(opts, eventbus.Stateful)
+		}
+		e, err := bus.Emitter(typ, opts...)
 		if err != nil {
 			return nil, errors.Join(err, b.close())
 		}
-		b.byState[state] = e
+		b.byType[reflect.TypeOf(typ).Elem()] = e
 	}
 	return b, nil
 }
 
-func (b *eventEmitters) close() error {
-	err := errors.Join(b.ready.Close(), b.attributes.Close())
-	for _, e := range b.byState {
+func (b *eventEmitters) emit(ev any) {
+	_ = b.byType[reflect.TypeOf(ev)].Emit(ev) // Emit fails only on a closed emitter.
+}
+
+func (b *eventEmitters) close() (err error) {
+	for _, e := range b.byType {
 		err = errors.Join(err, e.Close())
 	}
 	return err
@@ -135,12 +131,11 @@ func (n *Node) emitEvents() {
 			switch ev := ev.(type) {
 			case *env.Ready:
 				overlayOf(n).Await(context.Background(), func(s overlay.State) bool { return s >= overlay.StateActive }) // It saves its neighbors first.
-				// Emit fails only on a closed emitter.
-				_ = n.emitters.ready.Emit(EvtReady{n.settings.network, n.id})
+				n.emitters.emit(EvtReady{n.settings.network, n.id})
 			case *env.AttributesChanged:
-				_ = n.emitters.attributes.Emit(EvtNeighborAttributes{n.neighborEvent(ev.Peer), mapOf(ev.Pairs)})
+				n.emitters.emit(EvtNeighborAttributes{n.neighborEvent(ev.Peer), mapOf(ev.Pairs)})
 			case *env.NeighborChanged:
-				_ = n.emitters.byState[ev.State].Emit(n.eventOf(ev))
+				n.emitters.emit(n.eventOf(ev))
 			}
 		}
 		_ = n.emitters.close() // Only a second close can fail.

@@ -102,22 +102,16 @@ func (n *Node) tracePublish(ctx context.Context, key pointers.Key) ([]Path, erro
 func (n *Node) pathsOf(g GUID, all []env.Way) []Path {
 	var paths []Path
 	for salt, way := range all {
-		p := pathOf(way.Hops)
-		p.Key = idspace.Hex.Salted(g, salt, n.settings.roots)
+		p := Path{Key: idspace.Hex.Salted(g, salt, n.settings.roots)}
+		for _, h := range way.Hops {
+			p.Hops = append(p.Hops, Hop{
+				Node: wire.ID(h.Node), Rule: h.Rule.Name(), Level: int(h.Level), Digit: int(h.Digit),
+				Pointers: int(h.Pointers), RTT: micros(h.RttUs), Held: micros(h.HeldUs),
+			})
+		}
 		paths = append(paths, p)
 	}
 	return paths
-}
-
-func pathOf(notes []*wire.HopNote) Path {
-	var p Path
-	for _, h := range notes {
-		p.Hops = append(p.Hops, Hop{
-			Node: wire.ID(h.Node), Rule: h.Rule.Name(), Level: int(h.Level), Digit: int(h.Digit),
-			Pointers: int(h.Pointers), RTT: micros(h.RttUs), Held: micros(h.HeldUs),
-		})
-	}
-	return p
 }
 
 func micros(us uint64) time.Duration { return time.Duration(us) * time.Microsecond }

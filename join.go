@@ -109,7 +109,11 @@ func (s parsedSeeds) Seeds(ctx context.Context) ([]peer.AddrInfo, error) {
 }
 
 func (s parsedSeeds) each(ctx context.Context, found func([]peer.AddrInfo)) error {
-	return errors.Join(s.invalid, markUnanswered(bootstrap.Lookup(ctx, s.resolver, s.seeds, found)))
+	err := bootstrap.Lookup(ctx, s.resolver, s.seeds, found)
+	if errors.Is(err, bootstrap.ErrDNSFailed) { // A DNS query got no response.
+		err = unanswered(err)
+	}
+	return errors.Join(s.invalid, err)
 }
 
 func (s parsedSeeds) parse() parsedSeeds { return s }
@@ -196,14 +200,6 @@ var (
 // not return. Package rejoin then does not start a new overlay.
 func unanswered(err error) error { return overlay.Mark(err, bootstrap.ErrNoResponse) }
 
-// markUnanswered wraps err as unanswered if a DNS query got no response.
-func markUnanswered(err error) error {
-	if errors.Is(err, bootstrap.ErrDNSFailed) {
-		return unanswered(err)
-	}
-	return err
-}
-
 // combineSources returns a source that queries all sources concurrently, or nil if there are none.
 func combineSources(sources []SeedSource) bootstrap.Source {
 	if len(sources) == 0 {
@@ -270,10 +266,7 @@ func secretOption(name string, secrets []string, optional bool) Option {
 // SetSecrets replaces the secrets given to [WithSecret]. The node presents the new ones to its
 // neighbors, and disconnects those that have none of them. A node from [Open] also saves them.
 func (n *Node) SetSecrets(secrets ...string) error {
-	if err := n.setSecrets(slices.Clone(secrets)); err != nil {
-		return &OpError{Op: "set secrets", Err: err}
-	}
-	return nil
+	return opError("set secrets", n.setSecrets(slices.Clone(secrets)))
 }
 
 func (n *Node) setSecrets(secrets []string) error {

@@ -86,7 +86,7 @@ func WithProvideTTL(ttl time.Duration) Option {
 // the latest Limits.Published such records, in memory.
 func (r *Routing) Provide(ctx context.Context, c cid.Cid, announce bool) error {
 	if !c.Defined() {
-		return routingError("provide", errUndefined)
+		return opError("provide", errUndefined)
 	}
 	if !announce {
 		r.provideLocally(GUIDFromMultihash(c.Hash()))
@@ -100,7 +100,7 @@ var errUndefined = fmt.Errorf("%w: an undefined CID", ErrOption)
 // Withdraw undoes [Routing.Provide], so that lookups for c no longer return this host.
 func (r *Routing) Withdraw(ctx context.Context, c cid.Cid) error {
 	if !c.Defined() {
-		return routingError("withdraw", errUndefined)
+		return opError("withdraw", errUndefined)
 	}
 	r.node.plugin.unannounced.Remove(GUIDFromMultihash(c.Hash()))
 	return r.call(ctx, func() error { return r.node.UnpublishObject(ctx, GUIDFromMultihash(c.Hash()), ProvidersApp) })
@@ -157,7 +157,7 @@ func (r *Routing) FindProviders(ctx context.Context, c cid.Cid) (all []peer.Addr
 func (r *Routing) providers(ctx context.Context, c cid.Cid, patient bool, count int) iter.Seq2[peer.AddrInfo, error] {
 	return func(yield func(peer.AddrInfo, error) bool) {
 		if !c.Defined() {
-			yield(peer.AddrInfo{}, routingError("find providers", errUndefined))
+			yield(peer.AddrInfo{}, opError("find providers", errUndefined))
 			return
 		}
 		g := GUIDFromMultihash(c.Hash())
@@ -172,7 +172,7 @@ func (r *Routing) providers(ctx context.Context, c cid.Cid, patient bool, count 
 				switch {
 				case errors.Is(err, ErrNotFound):
 				case anyFound && !errors.Is(err, ErrIncomplete):
-					failure = routingError("find providers", fmt.Errorf("%w: %w", ErrIncomplete, err))
+					failure = opError("find providers", fmt.Errorf("%w: %w", ErrIncomplete, err))
 				default:
 					failure = err
 				}
@@ -202,15 +202,12 @@ func (r *Routing) providers(ctx context.Context, c cid.Cid, patient bool, count 
 	}
 }
 
-// routingError wraps an error of a Routing method that concerns no particular ID.
-func routingError(op string, err error) error { return &OpError{Op: op, Err: err} }
-
 // cutShort returns the error of a call with a result, which is nil unless ctx has run out of time.
 func cutShort(ctx context.Context, expiry time.Time, op string) error {
 	if _, bounded := ctx.Deadline(); ctx.Err() == nil && (!bounded || time.Now().Before(expiry)) {
 		return nil
 	}
-	return routingError(op, overlay.Indeterminate(cmp.Or(ctx.Err(), context.DeadlineExceeded)))
+	return opError(op, overlay.Indeterminate(cmp.Or(ctx.Err(), context.DeadlineExceeded)))
 }
 
 // StartProviding queues keys to be provided until they are withdrawn, without waiting for the
@@ -258,7 +255,7 @@ func (r *Routing) Clear() int { return stack.Of(r.node).Publisher.Clear() }
 // RefreshSchedule immediately retries the queued operations that have failed.
 func (r *Routing) RefreshSchedule() error {
 	if !stack.Of(r.node).Publisher.Queue.Retry() {
-		return routingError("refresh schedule", ErrClosed)
+		return opError("refresh schedule", ErrClosed)
 	}
 	return nil
 }
@@ -270,7 +267,7 @@ func guidsOf(keys []multihash.Multihash) ([]GUID, error) {
 	gs := make([]GUID, len(keys))
 	for i, k := range keys {
 		if len(k) == 0 {
-			return nil, routingError("provide", errNoKey)
+			return nil, opError("provide", errNoKey)
 		}
 		gs[i] = GUIDFromMultihash(k)
 	}
@@ -282,8 +279,5 @@ func (r *Routing) order(o publisher.Order, keys []multihash.Multihash) error {
 	if err != nil {
 		return err
 	}
-	if err := stack.Of(r.node).Publisher.Enqueue(o, gs); err != nil {
-		return routingError("provide", err)
-	}
-	return nil
+	return opError("provide", stack.Of(r.node).Publisher.Enqueue(o, gs))
 }

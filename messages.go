@@ -138,10 +138,11 @@ func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []b
 // members. The first message to a node may take another round trip, to get its key. With
 // [Surrogate], the members on the route can read both.
 func (n *Node) RouteToNode(ctx context.Context, id ID, app AppID, payload []byte, exact Exact) (Delivery, error) {
+	route := overlayOf(n).SendToRoot
 	if exact == Exactly {
-		return n.send(ctx, func() (overlay.Delivery, error) { return overlayOf(n).SendTo(ctx, id, string(app), payload) })
+		route = overlayOf(n).SendTo
 	}
-	return n.send(ctx, func() (overlay.Delivery, error) { return overlayOf(n).SendToRoot(ctx, id, string(app), payload) })
+	return n.send(ctx, func() (overlay.Delivery, error) { return route(ctx, id, string(app), payload) })
 }
 
 // Query sends payload to the root of key, the node responsible for it, and returns the reply.
@@ -174,17 +175,13 @@ func (n *Node) Query(ctx context.Context, key ID, app AppID, payload []byte) (De
 // dial the server, because streams do not use the overlay's links. It waits at most a second for
 // the only server. If that then refuses the stream, the first read fails.
 func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...LocateOption) (network.Stream, Replica, error) {
-	var options *overlay.Lookup
-	if len(opts) > 0 {
-		l, err := n.lookupOf("locate", g, opts...)
-		if err != nil {
-			return nil, Replica{}, err
-		}
-		options = &l
+	l, err := n.lookupOf("locate", g, opts...)
+	if err != nil {
+		return nil, Replica{}, err
 	}
 	defer overlayOf(n).Calls.End(overlayOf(n).Calls.Begin())
 	expiry := overlay.Expiry(ctx)
-	s, server, err := overlayOf(n).OpenStream(ctx, keyOf(g, app), options)
+	s, server, err := overlayOf(n).OpenStream(ctx, keyOf(g, app), l)
 	return s, Replica(server), callError(expiry, err)
 }
 

@@ -217,10 +217,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 	}
 	errs := stack.Of(n).Shutdown(ctx)
 	errs = append(errs, n.close(ctx))
-	if err := errors.Join(errs...); err != nil {
-		return &OpError{Op: "shutdown", Err: publicError(err)}
-	}
-	return nil
+	return opError("shutdown", errors.Join(errs...))
 }
 
 // Drain prepares the node for shutdown by withdrawing everything that it publishes. Lookups stop

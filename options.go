@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -426,10 +427,8 @@ func ParseMode(text string) (Mode, error) {
 	if text == "member" {
 		return ModeServer, nil
 	}
-	for m, name := range modes {
-		if text == name {
-			return Mode(m), nil
-		}
+	if m := slices.Index(modes[:], text); m >= 0 {
+		return Mode(m), nil
 	}
 	return 0, fmt.Errorf("%w: mode %q: want auto, member (or server) or client", ErrOption, text)
 }

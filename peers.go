@@ -77,7 +77,7 @@ func (r *Routing) storedKey(ctx context.Context, p peer.ID) (crypto.PubKey, erro
 	}
 	key, err := crypto.UnmarshalPublicKey(value)
 	if err != nil || !p.MatchesPublicKey(key) { // The program may have replaced the validator.
-		return nil, routingError("get public key", fmt.Errorf("%w: the stored value is not the key of %s", ErrInvalid, p))
+		return nil, opError("get public key", fmt.Errorf("%w: the stored value is not the key of %s", ErrInvalid, p))
 	}
 	return key, nil
 }
@@ -87,7 +87,7 @@ func (r *Routing) storedKey(ctx context.Context, p peer.ID) (crypto.PubKey, erro
 // fails only if no root responds.
 func (r *Routing) ClosestPeers(ctx context.Context, c cid.Cid) ([]peer.AddrInfo, error) {
 	if !c.Defined() {
-		return nil, routingError("closest peers", errUndefined)
+		return nil, opError("closest peers", errUndefined)
 	}
 	return r.roots(ctx, overlayOf(r.node).SaltedKeys(GUIDFromMultihash(c.Hash())))
 }
@@ -105,7 +105,7 @@ func (r *Routing) roots(ctx context.Context, keys []ID) ([]peer.AddrInfo, error)
 // so far come with an error.
 func (r *Routing) GetClosestPeers(ctx context.Context, key string) ([]peer.ID, error) {
 	if key == "" {
-		return nil, routingError("closest peers", fmt.Errorf("%w: an empty key", ErrOption))
+		return nil, opError("closest peers", fmt.Errorf("%w: an empty key", ErrOption))
 	}
 	g, expiry := GUIDFromBytes([]byte(key)), overlay.Expiry(ctx)
 	roots, err := r.roots(ctx, append([]ID{g}, overlayOf(r.node).SaltedKeys(g)...))
@@ -124,7 +124,7 @@ func (r *Routing) GetClosestPeers(ctx context.Context, key string) ([]peer.ID, e
 	}
 	neighbors := r.RoutingTable().ListPeers()
 	if len(neighbors) == 0 {
-		return nil, routingError("closest peers", fmt.Errorf("%w: this node knows no other", ErrNoRoute))
+		return nil, opError("closest peers", fmt.Errorf("%w: this node knows no other", ErrNoRoute))
 	}
 	distance := func(p peer.ID) ID { return idspace.RingDistance(NodeIDFromPeer(p), g) }
 	return []peer.ID{slices.MinFunc(neighbors, func(a, b peer.ID) int { return idspace.Compare(distance(a), distance(b)) })}, cutShort(ctx, expiry, "closest peers")

@@ -19,13 +19,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
 
-// OpenStream opens a direct stream to a nearby server of an object, other than this node. options
-// may be nil.
-func (n *Node) OpenStream(ctx context.Context, key pointers.Key, options *Lookup) (network.Stream, Replica, error) {
-	l, kind := Lookup{}, choice.Stream
-	if options != nil {
-		l = *options
-	}
+// OpenStream opens a direct stream to a nearby server of an object, other than this node.
+func (n *Node) OpenStream(ctx context.Context, key pointers.Key, l Lookup) (network.Stream, Replica, error) {
+	kind := choice.Stream
 	if l.First || l.All || l.Fresh || l.Limit > 0 || len(l.Without) > 0 {
 		kind = choice.FilteredStream
 	}
