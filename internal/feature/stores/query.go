@@ -191,8 +191,6 @@ type question struct {
 	err     error
 }
 
-func newAsker(n *overlay.Node) *asker { return &asker{node: n, queues: map[target]*queue{}} }
-
 // Begin is like Ask for another node, but does not wait. result waits for done or the end of ctx.
 func (s *Service) Begin(ctx context.Context, r env.Replica, key pointers.Key) (done <-chan struct{}, result func() (Holding, error)) {
 	q := s.asker.ask(ctx, r, key, "")

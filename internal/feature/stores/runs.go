@@ -54,10 +54,6 @@ type savedRun struct {
 	Objects []byte     `json:"objects"` // see batch.CompactList.AppendWhole
 }
 
-func newRunCache(n *overlay.Node, current func() []catalog.Contents, hasStores func(string) bool, holds func(pointers.Key) bool) *runCache {
-	return &runCache{node: n, current: current, hasStores: hasStores, holds: holds, wake: job.NewSignal(), saved: map[datastore.Key]bool{}}
-}
-
 func (c *runCache) prefix() string { return c.node.StoreKey("stores/runs") }
 
 func (c *runCache) keyOf(id catalog.ID) datastore.Key {

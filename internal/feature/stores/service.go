@@ -83,11 +83,13 @@ var deleted = record{Configured: true}
 
 // Open returns a Service with the stores that have been registered in earlier runs.
 func Open(ctx context.Context, n *overlay.Node, p *publisher.Publisher, maxObjects int) (*Service, error) {
-	s := &Service{node: n, publisher: p, maxObjects: maxObjects, group: job.NewGroup(), managing: job.NewMutex(), asker: newAsker(n)}
+	s := &Service{node: n, publisher: p, maxObjects: maxObjects, group: job.NewGroup(), managing: job.NewMutex()}
 	s.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "tcp", address)
 	}
-	s.runs, s.dormant = newRunCache(n, p.Runs, s.hasStores, s.holds), map[string]*store{}
+	s.asker = &asker{node: n, queues: map[target]*queue{}}
+	s.runs = &runCache{node: n, current: p.Runs, hasStores: s.hasStores, holds: s.holds, wake: job.NewSignal(), saved: map[datastore.Key]bool{}}
+	s.dormant = map[string]*store{}
 	s.placer = newPlacer(p, s.holds)
 	s.stores.Store(new([]*store))
 	if n.Store == nil {

@@ -1,13 +1,12 @@
 package stores
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
-
-	"fmt"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/health"
 )
