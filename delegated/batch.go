@@ -135,14 +135,15 @@ func (b *batches) parse(r *http.Request) (lookups []lookup, err error) {
 	if err := readJSON(r, &q, maxBatch, true); err != nil {
 		return nil, fmt.Errorf("%w: want {\"objects\": [\"…\", \"…\"]} with up to %d objects", err, maxBatch)
 	}
-	if q.App, err = appIn(r.URL.Query(), q.App); err != nil {
+	query := r.URL.Query()
+	if q.App, err = appIn(query, q.App); err != nil {
 		return nil, err
 	}
-	opts, err := locateOptions(r.URL.Query())
+	opts, err := locateOptions(query)
 	if err != nil {
-		return nil, badRequest(err)
+		return nil, err
 	}
-	names, err := b.namingIn(r.URL.Query(), q.App)
+	names, err := b.namingIn(query, q.App)
 	if err != nil {
 		return nil, err
 	}
@@ -150,7 +151,7 @@ func (b *batches) parse(r *http.Request) (lookups []lookup, err error) {
 	if err != nil {
 		return nil, err
 	}
-	goal := goalOf(r.URL.Query())
+	goal := goalOf(query)
 	for i, o := range all {
 		lookups = append(lookups, lookup{object: o, text: q.Objects[i], app: q.App, opts: opts, goal: goal})
 	}

@@ -160,8 +160,8 @@ func ratesOf(clients lru.Cache[netip.Prefix, *clientRates], client netip.Prefix,
 // has guessed too often is refused without a look at its token. A request for a redirect waits
 // only at the default rate.
 func (c *clientRates) admit(r *http.Request, hasToken func(*http.Request) bool, waits patience, isDefault bool) (valid, allowed bool) {
-	switch scheme, _, _ := strings.Cut(strings.TrimSpace(r.Header.Get("Authorization")), " "); {
-	case !strings.EqualFold(scheme, "Bearer"):
+	switch _, isBearer := bearerOf(r); {
+	case !isBearer:
 	case c.guesses.Limit() != rate.Inf && c.guesses.Tokens() < 1:
 		return false, false
 	case hasToken(r):

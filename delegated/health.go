@@ -1,10 +1,8 @@
 package delegated
 
 import (
-	"encoding/json"
 	"net/http"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -34,34 +32,33 @@ type readiness struct {
 	mu      sync.Mutex
 	updated time.Time
 	last    Readiness
-	private atomic.Bool
+	private bool
 }
 
-func (r *readiness) current() Readiness {
+func (r *readiness) current() (_ Readiness, private bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if now := time.Now(); now.Sub(r.updated) >= readinessTTL {
 		s := r.node.Status()
-		r.private.Store(s.Private)
+		r.private = s.Private
 		reasons := health.Reasons(s.Conditions, r.details)
 		r.updated, r.last = now, Readiness{Ready: len(reasons) == 0, State: s.State, Reasons: reasons}
 	}
-	return r.last
+	return r.last, r.private
 }
 
 // isPrivate returns a recent Status.Private, which SetAllow and SetSecrets can change.
 func (r *readiness) isPrivate() bool {
-	r.current()
-	return r.private.Load()
+	_, private := r.current()
+	return private
 }
 
 func (r *readiness) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
-	now, status := r.current(), http.StatusOK
-	if !now.Ready {
-		status = http.StatusServiceUnavailable
-	}
-	w.Header().Set("Content-Type", "application/json")
+	now, _ := r.current()
 	noStore(w)
-	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(now) // fails only if the client has disconnected
+	if !now.Ready {
+		w.Header().Set("Content-Type", typeJSON)
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+	writeJSON(w, now)
 }

@@ -38,13 +38,11 @@ func (o *objects) parseLookup(r *http.Request) (q lookup, err error) {
 	if err != nil {
 		return q, err
 	}
-	if q.object, err = names.parse(q.text); err == nil {
-		q.opts, err = locateOptions(query)
-	}
-	if err != nil {
+	if q.object, err = names.parse(q.text); err != nil {
 		return q, badRequest(err)
 	}
-	return q, nil
+	q.opts, err = locateOptions(query)
+	return q, err
 }
 
 // goalOf makes a lookup wait for distant stores only if its client asks for a number of servers.
@@ -117,14 +115,14 @@ func locateOptions(query url.Values) (opts []tapestry.LocateOption, err error) {
 	if text := query.Get("limit"); text != "" {
 		limit, err := strconv.Atoi(text)
 		if err != nil {
-			return nil, fmt.Errorf("limit: %q is not a number", text)
+			return nil, fmt.Errorf("%w: limit: %q is not a number", errRequest, text)
 		}
 		opts = append(opts, tapestry.Limit(limit))
 	}
 	if text := query.Get("within"); text != "" {
 		rtt, err := time.ParseDuration(text)
 		if err != nil {
-			return nil, fmt.Errorf("within: %q: want a round-trip time with a unit, such as 10ms", text)
+			return nil, fmt.Errorf("%w: within: %q: want a round-trip time with a unit, such as 10ms", errRequest, text)
 		}
 		opts = append(opts, tapestry.Within(rtt))
 	}

@@ -29,12 +29,9 @@ type naming struct {
 }
 
 // namingOf parses the query parameter paths=true.
-func namingOf(query url.Values, hashes func(string) (tapestry.GUID, error)) (n naming, err error) {
-	n.hashes = hashes
-	if n.onlyPaths, err = boolIn(query, "paths"); err != nil {
-		return n, badRequest(err)
-	}
-	return n, nil
+func namingOf(query url.Values, hashes func(string) (tapestry.GUID, error)) (naming, error) {
+	onlyPaths, err := boolIn(query, "paths")
+	return naming{hashes, onlyPaths}, err
 }
 
 // namingIn returns the naming for a lookup in app.

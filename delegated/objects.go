@@ -124,38 +124,34 @@ func (r ObjectsReply) withFailures(failed []tapestry.Failure, names map[tapestry
 
 // admit reports whether a request has the token. If not, it writes the response.
 func (o *objects) admit(w http.ResponseWriter, r *http.Request) bool {
-	status, why := o.authorize(r)
-	if status == http.StatusUnauthorized {
+	switch token := o.cfg.CurrentToken(); {
+	case token == "":
+		http.Error(w, "publishing over HTTP is disabled: no token is configured", http.StatusForbidden)
+	case presents(r, token):
+		return true
+	default:
 		w.Header().Set("WWW-Authenticate", "Bearer")
+		http.Error(w, "missing or invalid token: want the header Authorization: Bearer TOKEN", http.StatusUnauthorized)
 	}
-	if status != 0 {
-		http.Error(w, why, status)
-	}
-	return status == 0
-}
-
-// authorize checks the request's bearer token. It returns status 0 if the request is authorized,
-// and otherwise an HTTP status and a message.
-func (o *objects) authorize(r *http.Request) (status int, why string) {
-	token := o.cfg.CurrentToken()
-	if token == "" {
-		return http.StatusForbidden, "publishing over HTTP is disabled: no token is configured"
-	}
-	scheme, presented, _ := strings.Cut(strings.TrimSpace(r.Header.Get("Authorization")), " ")
-	// A client that reads the token from a file may include the file's quotes or byte-order mark.
-	if !strings.EqualFold(scheme, "Bearer") || (!sameToken(presented, token) && !sameToken(input.Unquote(presented), token)) {
-		return http.StatusUnauthorized, "missing or invalid token: want the header Authorization: Bearer TOKEN"
-	}
-	return 0, ""
+	return false
 }
 
 // hasToken reports whether a request has a valid bearer token.
 func (o *objects) hasToken(r *http.Request) bool {
-	if r.Header.Get("Authorization") == "" {
-		return false
-	}
-	status, _ := o.authorize(r)
-	return status == 0
+	return r.Header.Get("Authorization") != "" && presents(r, o.cfg.CurrentToken())
+}
+
+// presents reports whether token is the bearer token of r. An empty one never is.
+func presents(r *http.Request, token string) bool {
+	presented, ok := bearerOf(r)
+	// A client that reads the token from a file may include the file's quotes or byte-order mark.
+	return ok && token != "" && (sameToken(presented, token) || sameToken(input.Unquote(presented), token))
+}
+
+// bearerOf returns the credentials of r, and whether their scheme is Bearer.
+func bearerOf(r *http.Request) (string, bool) {
+	scheme, token, _ := strings.Cut(strings.TrimSpace(r.Header.Get("Authorization")), " ")
+	return token, strings.EqualFold(scheme, "Bearer")
 }
 
 // sameToken compares two tokens in constant time, to prevent timing attacks.
@@ -229,7 +225,7 @@ func writeError(w http.ResponseWriter, err error) {
 }
 
 func writeJSON(w http.ResponseWriter, a any) {
-	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Content-Type", typeJSON)
 	// Encode fails only if the client has disconnected, so the error is ignored.
 	_ = json.NewEncoder(w).Encode(a)
 }

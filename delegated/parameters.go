@@ -81,7 +81,7 @@ func boolIn(query url.Values, name string) (bool, error) {
 	text := query.Get(name)
 	value, err := strconv.ParseBool(cmp.Or(text, "false"))
 	if err != nil {
-		return false, fmt.Errorf("%s: %q: want true or false", name, text)
+		return false, fmt.Errorf("%w: %s: %q: want true or false", errRequest, name, text)
 	}
 	return value, nil
 }

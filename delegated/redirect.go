@@ -139,7 +139,7 @@ func (o *objects) servePath(find func(context.Context, lookup, time.Duration) (t
 		request, _ := r.Context().Value(pathRequestKey{}).(pathRequest)
 		q.opts, err = locateOptions(url.Values{"within": {request.within}})
 		if err != nil {
-			writeError(w, badRequest(err))
+			writeError(w, err)
 			return
 		}
 		store, err := find(r.Context(), q, pathTimeout)

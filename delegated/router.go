@@ -112,8 +112,7 @@ type proximity struct {
 func proximityOf(r tapestry.Replica) proximity {
 	about := proximity{RTTMs: float64(r.RTT.Microseconds()) / 1000, Measured: r.Measured, Zone: r.Zone}
 	if !r.Expires.IsZero() {
-		at := r.Expires.UTC().Truncate(time.Second)
-		about.Expires = &at
+		about.Expires = new(r.Expires.UTC().Truncate(time.Second))
 	}
 	return about
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"mime"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -28,37 +29,33 @@ func routingV1(n *tapestry.Node, metered meter) http.Handler {
 	boxo = withURLLimits(boxo)
 	records, names, provider := asJSON(withResultInfo(boxo, http.StatusUnprocessableEntity)), withResultInfo(boxo, http.StatusBadRequest), provide(n)
 	mux := http.NewServeMux()
-	for _, route := range []struct {
-		path, metered string // metered is the handler label in boxo's metrics
-		methods       map[string]http.Handler
-	}{
-		{"/routing/v1/providers/{cid}", "/routing/v1/providers/{cid}", map[string]http.Handler{http.MethodGet: records}},
-		{"/routing/v1/peers/{peer}", "/routing/v1/peers/{peer-id}", map[string]http.Handler{http.MethodGet: records}},
-		{"/routing/v1/dht/closest/peers/{key}", "/routing/v1/dht/closest/peers/{key}", map[string]http.Handler{http.MethodGet: records}},
-		{"/routing/v1/ipns/{name}", "/routing/v1/ipns/{cid}", map[string]http.Handler{http.MethodGet: names, http.MethodPut: names}},
-		{"/routing/v1/providers", "/routing/v1/providers/", map[string]http.Handler{http.MethodPut: provider}},
-		{"/routing/v1/providers/{$}", "/routing/v1/providers/", map[string]http.Handler{http.MethodPut: provider}},
-		{"/routing/v1/peers", "/routing/v1/peers/", nil}, // the specification's PUT is not implemented
-		{"/routing/v1/peers/{$}", "/routing/v1/peers/", nil},
-	} {
-		mux.Handle(route.path, metered.measure(route.metered, byMethod(route.methods)))
+	// label is the handler label in boxo's metrics.
+	handle := func(path, label string, h http.Handler, methods ...string) {
+		mux.Handle(path, metered.measure(label, withMethods(h, methods)))
 	}
+	handle("/routing/v1/providers/{cid}", "/routing/v1/providers/{cid}", records, http.MethodGet)
+	handle("/routing/v1/peers/{peer}", "/routing/v1/peers/{peer-id}", records, http.MethodGet)
+	handle("/routing/v1/dht/closest/peers/{key}", "/routing/v1/dht/closest/peers/{key}", records, http.MethodGet)
+	handle("/routing/v1/ipns/{name}", "/routing/v1/ipns/{cid}", names, http.MethodGet, http.MethodPut)
+	handle("/routing/v1/providers", "/routing/v1/providers/", provider, http.MethodPut)
+	handle("/routing/v1/providers/{$}", "/routing/v1/providers/", provider, http.MethodPut)
+	handle("/routing/v1/peers", "/routing/v1/peers/", nil) // the specification's PUT is not implemented
+	handle("/routing/v1/peers/{$}", "/routing/v1/peers/", nil)
 	mux.HandleFunc("/routing/v1/", func(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf("%.200s is not a path of Delegated Routing V1", r.URL.Path), http.StatusBadRequest)
 	})
 	return anyOrigin(mux)
 }
 
-// byMethod dispatches the requests for one path by HTTP method, treating HEAD as GET. An
+// withMethods passes the requests with one of the given methods to h, treating HEAD as GET. An
 // unsupported method gets status 501 rather than 405, as the specification requires.
-func byMethod(methods map[string]http.Handler) http.Handler {
+func withMethods(h http.Handler, methods []string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		method := r.Method
 		if method == http.MethodHead {
 			method = http.MethodGet
 		}
-		h, ok := methods[method]
-		if !ok {
+		if !slices.Contains(methods, method) {
 			http.Error(w, fmt.Sprintf("%s %.200s is not supported", r.Method, r.URL.Path), http.StatusNotImplemented)
 			return
 		}

@@ -73,9 +73,7 @@ func (s *storeAPI) serve(handle storeHandler) http.HandlerFunc {
 }
 
 func (s *storeAPI) list(http.ResponseWriter, *http.Request, string) (any, error) {
-	return struct {
-		Stores []stores.Status `json:"stores"`
-	}{s.service.Statuses()}, nil
+	return map[string]any{"stores": s.service.Statuses()}, nil
 }
 
 func (s *storeAPI) describe(_ http.ResponseWriter, _ *http.Request, name string) (any, error) {
@@ -95,16 +93,13 @@ func (s *storeAPI) register(_ http.ResponseWriter, r *http.Request, name string)
 
 // changeReply is the result of a request that has changed a store's set.
 type changeReply struct {
-	Added     int    `json:"added"`
-	Withdrawn int    `json:"withdrawn"`
-	Missing   int    `json:"missing"`
-	Objects   int    `json:"objects"`
-	Pending   string `json:"pending,omitempty"`
+	stores.Change
+	Pending string `json:"pending,omitempty"` // the public text of Change.Pending
 	skippedLines
 }
 
 func replyTo(c stores.Change, err error) (changeReply, error) {
-	reply := changeReply{Added: c.Added, Withdrawn: c.Withdrawn, Missing: c.Missing, Objects: c.Objects}
+	reply := changeReply{Change: c}
 	if c.Pending != nil {
 		reply.Pending = publicError(c.Pending).Error()
 	}

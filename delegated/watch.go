@@ -140,13 +140,11 @@ func (s *watches) parseWatch(r *http.Request) (q lookup, incomplete bool, err er
 	if q, err = s.parseLookup(r); err != nil {
 		return q, false, err
 	}
-	if incomplete, err = boolIn(r.URL.Query(), "incomplete"); err != nil {
-		return q, false, badRequest(err)
-	}
+	incomplete, err = boolIn(r.URL.Query(), "incomplete")
 	if incomplete {
 		q.opts = append(q.opts, tapestry.ReportIncomplete())
 	}
-	return q, incomplete, nil
+	return q, incomplete, err
 }
 
 // shutdownOf returns a context that is canceled when the server of r shuts down. The server would

@@ -13,12 +13,12 @@ import (
 
 // A Change is the result of a call that has changed a store's set.
 type Change struct {
-	Added     int // objects that were not in the set
-	Withdrawn int // objects that were
-	Missing   int // objects that were to be withdrawn, but were not in the set
-	Objects   int // the size of the set
+	Added     int `json:"added"`     // objects that were not in the set
+	Withdrawn int `json:"withdrawn"` // objects that were
+	Missing   int `json:"missing"`   // objects that were to be withdrawn, but were not in the set
+	Objects   int `json:"objects"`   // the size of the set
 	// Pending says why the overlay does not show the whole change yet. The Service keeps trying.
-	Pending error
+	Pending error `json:"-"`
 }
 
 // Add adds objects to a store, and publishes them.
