@@ -186,37 +186,32 @@ func (a *API) sign(ctx context.Context, payload []byte) ([]byte, error) {
 const maxReply = 1 << 20
 
 func (a *API) call(ctx context.Context, command string, file []byte, reply any) error {
-	body, err := a.open(ctx, command, file)
+	r, err := a.open(ctx, command, file)
 	if err != nil {
 		return err
 	}
-	defer body.Close()
-	if err := json.NewDecoder(io.LimitReader(body, maxReply)).Decode(reply); err != nil {
+	defer r.Body.Close()
+	if err := json.NewDecoder(io.LimitReader(r.Body, maxReply)).Decode(reply); err != nil {
 		return fmt.Errorf("%s: invalid response from Kubo's RPC API: %w", command, err)
 	}
 	return nil
 }
 
-// replyBody is the body of an RPC response. Kubo reports errors that occur mid-stream in an HTTP
+// trailerError returns an error that has occurred mid-stream, which Kubo reports in an HTTP
 // trailer.
-type replyBody struct {
-	io.ReadCloser
-	response *http.Response
-}
-
-func (a replyBody) trailerError() error {
-	if why := a.response.Trailer.Get("X-Stream-Error"); why != "" {
+func trailerError(r *http.Response) error {
+	if why := r.Trailer.Get("X-Stream-Error"); why != "" {
 		return errors.New(why)
 	}
 	return nil
 }
 
 // open sends a command, with file as a multipart upload if it is non-nil, and returns the response
-// body.
-func (a *API) open(ctx context.Context, command string, file []byte) (body replyBody, err error) {
+// if it is a success.
+func (a *API) open(ctx context.Context, command string, file []byte) (*http.Response, error) {
 	at, err := endpoint(a.At)
 	if err != nil {
-		return body, err
+		return nil, err
 	}
 	client, base := *a.Client, at
 	switch at.Scheme {
@@ -229,7 +224,7 @@ func (a *API) open(ctx context.Context, command string, file []byte) (body reply
 	command, query, _ := strings.Cut(command, "?")
 	q, err := http.NewRequestWithContext(ctx, http.MethodPost, base.JoinPath("api/v0", command).String()+"?"+query, nil)
 	if err != nil {
-		return body, err
+		return nil, err
 	}
 	if file != nil {
 		var form bytes.Buffer
@@ -239,7 +234,7 @@ func (a *API) open(ctx context.Context, command string, file []byte) (body reply
 			_, err = part.Write(file)
 		}
 		if err = errors.Join(err, parts.Close()); err != nil {
-			return body, err
+			return nil, err
 		}
 		q.Body, q.ContentLength = io.NopCloser(&form), int64(form.Len())
 		q.Header.Set("Content-Type", parts.FormDataContentType())
@@ -251,13 +246,13 @@ func (a *API) open(ctx context.Context, command string, file []byte) (body reply
 	}
 	r, err := client.Do(q)
 	if err != nil {
-		return body, err
+		return nil, err
 	}
 	if r.StatusCode == http.StatusOK {
-		return replyBody{r.Body, r}, nil
+		return r, nil
 	}
 	defer r.Body.Close()
-	return body, responseError(at, command, r)
+	return nil, responseError(at, command, r)
 }
 
 // responseError converts an error response to an error with advice on how to fix it.

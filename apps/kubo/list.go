@@ -87,23 +87,23 @@ func (l *listing) run(ctx context.Context, yield func(tapestry.GUID) bool) error
 // refs yields the object of every CID that a listing command returns. The listing is complete only
 // if the error is nil.
 func (a *API) refs(ctx context.Context, command string, yield func(tapestry.GUID) bool) error {
-	body, err := a.open(ctx, command, nil)
+	r, err := a.open(ctx, command, nil)
 	if err != nil {
 		return err
 	}
-	defer body.Close()
-	lines := bufio.NewScanner(body)
+	defer r.Body.Close()
+	lines := bufio.NewScanner(r.Body)
 	lines.Buffer(make([]byte, 64<<10), maxReply)
 	for lines.Scan() {
 		g, ok, err := parseLine(lines.Bytes())
 		if err != nil {
-			return fmt.Errorf("%s: %w", command, errors.Join(err, lines.Err(), body.trailerError()))
+			return fmt.Errorf("%s: %w", command, errors.Join(err, lines.Err(), trailerError(r)))
 		}
 		if ok && !yield(g) {
 			return errStopped
 		}
 	}
-	if err := errors.Join(lines.Err(), body.trailerError()); err != nil {
+	if err := errors.Join(lines.Err(), trailerError(r)); err != nil {
 		return fmt.Errorf("%s: %w", command, err)
 	}
 	return nil
