@@ -29,17 +29,9 @@ func citations(p *pass) {
 			}
 		}
 	}
-	for _, f := range p.files {
-		for _, group := range f.Comments {
-			for _, c := range group.List {
-				for _, bad := range badCitations(sections, c.Text) {
-					p.report(f, c, "%s", bad)
-				}
-			}
-		}
-	}
+	p.reportProse(func(text string) []string { return badCitations(sections, text) })
 	for _, text := range p.Texts {
-		p.textCitations(sections, text)
+		p.links(text)
 	}
 }
 
@@ -53,14 +45,11 @@ func badCitations(sections map[string]map[string]bool, comment string) (bad []st
 	return slices.Compact(bad)
 }
 
-func (p *pass) textCitations(sections map[string]map[string]bool, text *Text) {
+func (p *pass) links(text *Text) {
 	code := false
 	for i, line := range text.Lines {
 		if strings.HasPrefix(line, "```") {
 			code = !code
-		}
-		for _, bad := range badCitations(sections, line) {
-			p.reportLine(text.Path, i+1, bad)
 		}
 		if code || path.Ext(text.Path) != ".md" {
 			continue

@@ -90,11 +90,11 @@ func (p *pass) undocumented(f *File, decl ast.Decl, inInterface map[string]bool)
 			p.report(f, decl, "%s is not documented", decl.Name.Name)
 		}
 	case *ast.GenDecl:
-		if decl.Doc != nil && decl.Lparen.IsValid() {
+		if decl.Doc != nil {
 			return
 		}
 		for _, spec := range decl.Specs {
-			if name := exportedBare(decl, spec); name != "" {
+			if name := exportedBare(spec); name != "" {
 				p.report(f, spec, "%s is not documented", name)
 			}
 		}
@@ -102,14 +102,14 @@ func (p *pass) undocumented(f *File, decl ast.Decl, inInterface map[string]bool)
 }
 
 // exportedBare returns the exported name that spec declares without a comment, or "".
-func exportedBare(decl *ast.GenDecl, spec ast.Spec) string {
+func exportedBare(spec ast.Spec) string {
 	switch spec := spec.(type) {
 	case *ast.TypeSpec:
-		if spec.Name.IsExported() && spec.Doc == nil && spec.Comment == nil && decl.Doc == nil {
+		if spec.Name.IsExported() && spec.Doc == nil && spec.Comment == nil {
 			return spec.Name.Name
 		}
 	case *ast.ValueSpec:
-		if spec.Doc != nil || spec.Comment != nil || decl.Doc != nil {
+		if spec.Doc != nil || spec.Comment != nil {
 			return ""
 		}
 		for _, name := range spec.Names {

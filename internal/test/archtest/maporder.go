@@ -52,7 +52,6 @@ func mapOrder(p *pass) {
 
 // unordered reports the unordered map iterations in one type-checked file.
 func (p *pass) unordered(f *File, syntax *ast.File, info *types.Info) {
-	names := f.names()
 	inOrder := map[ast.Node]bool{} // calls whose result is sorted immediately
 	for n := range ast.Preorder(syntax) {
 		switch n := n.(type) {
@@ -61,7 +60,7 @@ func (p *pass) unordered(f *File, syntax *ast.File, info *types.Info) {
 				p.report(f, n, "ranges over a map: sort its keys, or add // unordered: <reason>")
 			}
 		case *ast.CallExpr:
-			imported, name := calledFrom(names, n.Fun)
+			imported, name := f.calledFrom(n.Fun)
 			if imported == "slices" && len(n.Args) > 0 && (name == "Sorted" || name == "SortedFunc") {
 				inOrder[n.Args[0]] = true
 			}

@@ -38,9 +38,8 @@ func purity(p *pass) {
 				p.report(f, spec, "imports %s", imported)
 			}
 		}
-		names := f.names()
 		for n := range ast.Preorder(f.File) {
-			if why := impure(names, n); why != "" {
+			if why := impure(f, n); why != "" {
 				p.report(f, n, "%s", why)
 			}
 		}
@@ -51,7 +50,7 @@ func isForbidden(imported string) bool {
 	return !allowedImports[imported] && slices.ContainsFunc(forbiddenImports, func(c string) bool { return within(imported, c) })
 }
 
-func impure(names map[string]string, n ast.Node) string {
+func impure(f *File, n ast.Node) string {
 	switch n := n.(type) {
 	case *ast.GoStmt:
 		return "go statement"
@@ -66,7 +65,7 @@ func impure(names map[string]string, n ast.Node) string {
 			return "receive from a channel"
 		}
 	case *ast.SelectorExpr:
-		return impureName(calledFrom(names, n))
+		return impureName(f.calledFrom(n))
 	}
 	return ""
 }

@@ -64,6 +64,26 @@ func (p *pass) report(f *File, at ast.Node, format string, args ...any) {
 	p.reportLine(f.Path, p.line(at.Pos()), fmt.Sprintf(format, args...))
 }
 
+// reportProse adds the findings that find returns for each comment and each line of a text file.
+func (p *pass) reportProse(find func(text string) []string) {
+	for _, f := range p.files {
+		for _, group := range f.Comments {
+			for _, c := range group.List {
+				for _, finding := range find(c.Text) {
+					p.report(f, c, "%s", finding)
+				}
+			}
+		}
+	}
+	for _, text := range p.Texts {
+		for i, line := range text.Lines {
+			for _, finding := range find(line) {
+				p.reportLine(text.Path, i+1, finding)
+			}
+		}
+	}
+}
+
 func (p *pass) reportLine(path string, line int, text string) {
 	p.found = append(p.found, Finding{p.rule, path, line, text})
 }

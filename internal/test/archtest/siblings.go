@@ -2,6 +2,7 @@ package archtest
 
 import (
 	"go/ast"
+	"slices"
 	"strings"
 )
 
@@ -52,10 +53,5 @@ func reaches(next map[string][]string, from, to string, seen map[string]bool) bo
 		return false
 	}
 	seen[from] = true
-	for _, step := range next[from] {
-		if reaches(next, step, to, seen) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(next[from], func(step string) bool { return reaches(next, step, to, seen) })
 }

@@ -53,9 +53,8 @@ func conditions(p *pass) {
 // avoid "failed to".
 func errorTexts(p *pass) {
 	for _, f := range p.production {
-		names := f.names()
 		for call := range nodes[*ast.CallExpr](f) {
-			imported, name := calledFrom(names, call.Fun)
+			imported, name := f.calledFrom(call.Fun)
 			if len(call.Args) == 0 || (imported+"."+name != "errors.New" && imported+"."+name != "fmt.Errorf") {
 				continue
 			}
@@ -86,10 +85,9 @@ func tests(p *pass) {
 }
 
 func (p *pass) sleepsAndSkips(f *File) {
-	names := f.names()
 	var bubbles []ast.Node
 	for call := range nodes[*ast.CallExpr](f) {
-		switch imported, name := calledFrom(names, call.Fun); {
+		switch imported, name := f.calledFrom(call.Fun); {
 		case imported == "testing/synctest" && name == "Test":
 			bubbles = append(bubbles, call)
 		case p.sleeps(imported, name) && !inside(bubbles, call) && !p.marked(f, call, "bubble") && !p.marked(f, call, "realtime"):
@@ -156,20 +154,5 @@ var unfinishedWord = regexp.MustCompile(`\b(TO` + `DO|FIX` + `ME|XX` + `X|HA` + 
 
 // unfinished checks that no comment or text file contains a marker of unfinished work.
 func unfinished(p *pass) {
-	for _, f := range p.files {
-		for _, group := range f.Comments {
-			for _, c := range group.List {
-				if word := unfinishedWord.FindString(c.Text); word != "" {
-					p.report(f, c, "%s", word)
-				}
-			}
-		}
-	}
-	for _, text := range p.Texts {
-		for i, line := range text.Lines {
-			if word := unfinishedWord.FindString(line); word != "" {
-				p.reportLine(text.Path, i+1, word)
-			}
-		}
-	}
+	p.reportProse(func(text string) []string { return unfinishedWord.FindAllString(text, 1) })
 }

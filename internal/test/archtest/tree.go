@@ -40,7 +40,8 @@ type File struct {
 	Lines     int
 	Test      bool // a _test.go file, or any file of a test support package
 	Generated bool
-	marks     map[int]string // by line number, the comments on that line or directly above it
+	marks     map[int]string    // by line number, the comments on that line or directly above it
+	names     map[string]string // the path of each import, by its local name
 }
 
 // Text is a text file: documentation, a script or a schema.
@@ -120,12 +121,12 @@ func (t *Tree) addFile(name, rel string) error {
 		Test:      strings.HasSuffix(rel, "_test.go") || folder.Package.Kind == TestOnly,
 		Generated: ast.IsGenerated(syntax),
 		marks:     map[int]string{},
+		names:     importNames(syntax),
 	}
 	for _, group := range syntax.Comments {
 		for _, c := range group.List {
-			line := t.fset.Position(c.Pos()).Line
-			f.marks[line] += c.Text
-			f.marks[t.fset.Position(group.End()).Line+1] += c.Text
+			f.marks[t.line(c.Pos())] += c.Text
+			f.marks[t.line(group.End())+1] += c.Text
 		}
 	}
 	folder.Files = append(folder.Files, f)
@@ -193,8 +194,8 @@ func (t *Tree) local(imported string) (folder string, ok bool) {
 	return strings.CutPrefix(imported, t.Module+"/")
 }
 
-// names maps the local name of each of f's imports to its import path.
-func (f *File) names() map[string]string {
+// importNames maps the local name of each of f's imports to its import path.
+func importNames(f *ast.File) map[string]string {
 	all := map[string]string{}
 	for _, spec := range f.Imports {
 		imported := unquote(spec.Path)
@@ -220,13 +221,13 @@ func unquote(lit *ast.BasicLit) string {
 
 // calledFrom returns the import path and the name if e is a qualified identifier, and empty strings
 // otherwise.
-func calledFrom(names map[string]string, e ast.Expr) (imported, name string) {
+func (f *File) calledFrom(e ast.Expr) (imported, name string) {
 	sel, ok := e.(*ast.SelectorExpr)
 	if !ok {
 		return "", ""
 	}
-	if x, ok := sel.X.(*ast.Ident); ok && names[x.Name] != "" {
-		return names[x.Name], sel.Sel.Name
+	if x, ok := sel.X.(*ast.Ident); ok && f.names[x.Name] != "" {
+		return f.names[x.Name], sel.Sel.Name
 	}
 	return "", ""
 }
