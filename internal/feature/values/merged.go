@@ -46,7 +46,7 @@ func (m Merged) Do(ctx context.Context, delta DeltaFunc, after []*wire.Clock) (*
 	}
 	for err == nil || (errors.Is(err, errUnsure) && len(after) > 0) {
 		if result, err := m.decode(v); err != nil || covers(result.Clocks, after) {
-			m.renew(ctx, v)
+			m.renew(ctx, w, v)
 			return result, err
 		}
 		if !job.Sleep(ctx, tokenPollInterval) {
@@ -62,10 +62,11 @@ const renewTimeout = time.Second
 
 // renew restarts the TTL of a value that has been read, at most once per renewalThreshold. It
 // waits, because the reader may exit right afterwards. After a failure, the next read renews.
-func (m Merged) renew(ctx context.Context, v Value) {
-	if len(v.Bytes) == 0 || time.Since(v.Put) <= renewalThreshold+ageResolution {
+func (m Merged) renew(ctx context.Context, w *writer, v Value) {
+	if len(v.Bytes) == 0 || time.Since(v.Put) <= renewalThreshold+ageResolution || !w.renewing.TryLock() {
 		return
 	}
+	defer w.renewing.Unlock()
 	replies := m.queryRoots(ctx, &wire.ValueRequest{Key: []byte(m.key), Value: v.Bytes, Exempt: true})
 	ctx, cancel := m.node.WithTimeFraction(ctx, 0.5)
 	defer cancel()

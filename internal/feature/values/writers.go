@@ -48,7 +48,8 @@ type writers struct {
 
 // A writer is this node's state for updating one merged value.
 type writer struct {
-	users int // guarded by writers.mu
+	users    int        // guarded by writers.mu
+	renewing sync.Mutex // held by the read that renews the value
 
 	turn   job.Mutex // held while an update is prepared; guards loaded
 	loaded bool
