@@ -15,7 +15,7 @@ type Package struct {
 	Layer int
 	// Kind determines whether the layer rules apply.
 	Kind PackageKind
-	// Only, if not empty, further restricts the imports from this module to the listed paths.
+	// Only, if not nil, further restricts the imports from this module to the listed paths.
 	Only []string
 }
 
@@ -153,7 +153,7 @@ func (r Package) mayImport(to Package) string {
 		return "is support for tests"
 	case to.Kind == Tool:
 		return "is a tool"
-	case len(r.Only) > 0 && !slices.Contains(r.Only, to.Path):
+	case r.Only != nil && !slices.Contains(r.Only, to.Path):
 		return "is not for " + r.Path + ": it may see " + strings.Join(r.Only, ", ") + " alone"
 	case to.Layer > r.Layer:
 		return "is above"
