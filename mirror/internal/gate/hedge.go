@@ -92,14 +92,18 @@ func (all *flights[K, T]) join(g *Gate, key K, host string, size int, f func(con
 	if all.calls == nil {
 		all.calls = map[K]*call[T]{}
 	}
-	all.calls[key] = start(g, host, size, func(ctx context.Context) (T, error) {
+	var own *call[T]
+	own = start(g, host, size, func(ctx context.Context) (T, error) {
 		result, err := f(ctx)
 		all.mu.Lock()
 		defer all.mu.Unlock()
-		delete(all.calls, key)
+		if all.calls[key] == own {
+			delete(all.calls, key)
+		}
 		return result, err
 	})
-	return all.calls[key]
+	all.calls[key] = own
+	return own
 }
 
 // join adds a waiter. It returns false if the call has been canceled.
