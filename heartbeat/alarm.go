@@ -43,7 +43,7 @@ func (m *Monitor) noteSuspicion(e env.Env, id idspace.ID) {
 	} else if m.isSecondSign(e, id) {
 		m.firstSign = firstSign{}
 		for _, l := range m.links.All() {
-			if !l.Suspect && l.Mutual() != wire.Use_USE_NONE {
+			if !l.Suspect && l.Used() {
 				e.Send(l.ID, &wire.BeaconAck{Alarm: true})
 			}
 		}

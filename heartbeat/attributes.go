@@ -48,7 +48,7 @@ func (m *Monitor) pushAttributes(e env.Env) {
 	a := &m.attributes
 	a.pushPending, a.lastPush = false, e.Now()
 	for _, l := range m.links.All() {
-		if l.Theirs != wire.Use_USE_NONE {
+		if l.UsedByPeer() {
 			e.Send(l.ID, &wire.BeaconAck{AttributesEdition: a.edition, Attributes: a.pairs})
 		}
 	}

@@ -5,7 +5,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
-	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // Routine beacons sample an idle link only every few minutes. So a link gets further ones while its
@@ -47,7 +46,7 @@ func (m *Monitor) sampleWatched(e env.Env) {
 
 // sample sends a beacon on l, unless one is in flight, or it would only lengthen this node's queue.
 func (m *Monitor) sample(e env.Env, l *links.Link) {
-	if !m.open || l.Mutual() == wire.Use_USE_NONE || m.links.UplinkDelay(e.Now()) > links.MinTimeout {
+	if !m.open || !l.Used() || m.links.UplinkDelay(e.Now()) > links.MinTimeout {
 		return
 	}
 	if w := m.watch(l.ID); w.seq == 0 {

@@ -53,7 +53,7 @@ func (m *Monitor) onDeadHints(e env.Env, from idspace.ID, dead []byte) {
 // sent a message, is already being probed, or recently got such a beacon.
 func (m *Monitor) probeNow(e env.Env, l *links.Link) {
 	now := e.Now()
-	if l.Mine == wire.Use_USE_NONE || now.Sub(l.Heard) < recentlyHeard {
+	if !l.UsedByUs() || now.Sub(l.Heard) < recentlyHeard {
 		return
 	}
 	w := m.watch(l.ID)

@@ -57,12 +57,12 @@ func (m *Monitor) probeIndirectly(e env.Env, w *watch) {
 	d := w.ensureEvidence()
 	delete(m.indirectTargets, d.seq)
 	d.indirectProbe = indirectProbe{seq: e.Rand().Uint64() | 1, pending: helpers, searches: searches}
-	m.indirectTargets[d.indirectProbe.seq] = w.id
+	m.indirectTargets[d.seq] = w.id
 	for _, h := range helpers {
 		// A helper's way to the peer is at most as long as the detour through this node.
 		rtt, _ := m.links.SmoothedRTT(h)
 		d.deadline = max(d.deadline, e.Now().Add(m.probeTimeout(h)+rtt+m.beaconTimeout(w)))
-		e.Send(h, &wire.IndirectProbe{Seq: d.indirectProbe.seq, Target: w.id[:]})
+		e.Send(h, &wire.IndirectProbe{Seq: d.seq, Target: w.id[:]})
 	}
 }
 
@@ -96,7 +96,7 @@ func (m *Monitor) helpers(id idspace.ID, all bool) (ids []idspace.ID) {
 		return nil
 	}
 	usable := slices.DeleteFunc(slices.Clone(m.links.All()), func(l *links.Link) bool {
-		return l.ID == id || l.Client || l.Mutual() == wire.Use_USE_NONE
+		return l.ID == id || l.Client || !l.Used()
 	})
 	if all || len(usable) < fewNeighbors {
 		limit = len(usable)
@@ -218,7 +218,7 @@ const maxRequesters = 64
 // found the target dead, and "unknown" otherwise.
 func (m *Monitor) OnIndirectProbe(e env.Env, from idspace.ID, p *wire.IndirectProbe) {
 	id, answer := wire.ID(p.Target), wire.Finding_FINDING_UNKNOWN
-	if l := m.links.Link(id); l != nil && l.Mutual() != wire.Use_USE_NONE && id != from && m.links.Linked(from) {
+	if l := m.links.Link(id); l != nil && l.Used() && id != from && m.links.Linked(from) {
 		w := m.watch(id)
 		if d := w.ensureEvidence(); len(d.requesters) < maxRequesters {
 			d.requesters = append(d.requesters, requester{from, p.Seq})

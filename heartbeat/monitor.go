@@ -143,7 +143,7 @@ func (m *Monitor) OnJoin(e env.Env, j *env.JoinRequest) {
 		return
 	}
 	for _, l := range slices.Clone(m.links.All()) {
-		if l.Mine == wire.Use_USE_NONE && l.Asked == wire.Use_USE_NONE {
+		if m.use(l.ID) == wire.Use_USE_NONE {
 			m.closeLink(e, l.ID)
 			m.forgetIdle(e, l.ID)
 		}
@@ -182,7 +182,7 @@ func (m *Monitor) OnTraffic(e env.Env, from idspace.ID) {
 		return
 	}
 	l.Heard = e.Now()
-	if l.Theirs != wire.Use_USE_NONE {
+	if l.UsedByPeer() {
 		l.Until = max(l.Until, e.Now().Add(l.TTL))
 	}
 }

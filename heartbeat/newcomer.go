@@ -6,7 +6,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
-	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // A new node has observed too little to estimate the failure rate, so it starts from its neighbors'
@@ -34,7 +33,7 @@ func (m *Monitor) updateReported(now mono.Time) {
 	}
 	var periods []time.Duration
 	for _, l := range m.links.All() {
-		if l.Theirs != wire.Use_USE_NONE && !l.Client {
+		if l.UsedByPeer() && !l.Client {
 			periods = append(periods, min(max(l.TTL/ttlPeriods, m.cfg.Fastest), m.cfg.Slowest))
 		}
 	}

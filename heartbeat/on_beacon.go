@@ -18,7 +18,7 @@ const maxBackpointerTTL = 10 * time.Minute
 func (m *Monitor) OnBeacon(e env.Env, from idspace.ID, b *wire.Beacon) {
 	refused := !m.accept(e, from, b)
 	// Trust the Suspected flag only from neighbors in this node's tables.
-	if l := m.links.Link(from); b.Suspected && l != nil && l.Mine != wire.Use_USE_NONE {
+	if l := m.links.Link(from); b.Suspected && l != nil && l.UsedByUs() {
 		m.suspected()
 	}
 	m.links.SetCoord(from, wire.CoordIn(b.Coord))
@@ -41,7 +41,7 @@ func (m *Monitor) accept(e env.Env, from idspace.ID, b *wire.Beacon) bool {
 		use = min(use, wire.Use_USE_SPARE) // a client cannot claim a higher priority
 	}
 	if use == wire.Use_USE_NONE {
-		if l := m.links.Link(from); l != nil && l.Theirs != wire.Use_USE_NONE {
+		if l := m.links.Link(from); l != nil && l.UsedByPeer() {
 			m.dropBackpointer(e, l)
 		}
 		return true
@@ -55,7 +55,7 @@ func (m *Monitor) accept(e env.Env, from idspace.ID, b *wire.Beacon) bool {
 		return false
 	}
 	l := m.links.Open(from)
-	before, pointed := l.Theirs, l.Theirs != wire.Use_USE_NONE && !l.Client
+	before, pointed := l.Theirs, l.UsedByPeer() && !l.Client
 	roleChanged := l.Client != b.Client
 	l.Theirs, l.Client = use, b.Client
 	l.TTL = min(time.Duration(b.TtlS)*time.Second, maxBackpointerTTL)
@@ -147,7 +147,7 @@ func (m *Monitor) OnBeaconAck(e env.Env, from idspace.ID, a *wire.BeaconAck) {
 // refused handles a peer's refusal of the link that this node requested.
 func (m *Monitor) refused(e env.Env, w *watch) {
 	if l := m.links.Link(w.id); l != nil {
-		used := l.Mine != wire.Use_USE_NONE
+		used := l.UsedByUs()
 		l.Mine, l.Asked, l.Suspect = wire.Use_USE_NONE, wire.Use_USE_NONE, false
 		m.useChanged(e, w.id)
 		if used {

@@ -159,7 +159,7 @@ func (m *Monitor) OnLinkClosed(e env.Env, x *env.LinkClosed) {
 		m.down(e, x.Peer, env.Down{Why: env.Unlinked})
 		return
 	}
-	if l.Mine != wire.Use_USE_NONE || l.Client || e.Now().Sub(l.Heard) < idleTimeout {
+	if l.UsedByUs() || l.Client || e.Now().Sub(l.Heard) < idleTimeout {
 		m.watch(x.Peer).closed = true
 	}
 	m.suspectAndProbe(e, x.Peer)

@@ -23,7 +23,7 @@ const firstSuspectedBeacon = 3
 // still unanswered, or if recent traffic has shown that the neighbor is alive.
 func (m *Monitor) onRoutine(e env.Env, id idspace.ID) {
 	l := m.links.Link(id)
-	if l == nil || l.Mine == wire.Use_USE_NONE || !m.open {
+	if l == nil || !l.UsedByUs() || !m.open {
 		return
 	}
 	w := m.watch(id)
@@ -221,7 +221,7 @@ func (m *Monitor) isLate(e env.Env, w *watch) bool {
 // other nodes that it is dead reduce it. For a candidate for the routing tables, it is
 // CandidateProbes, plus one if an indirect probe has reached the candidate.
 func (m *Monitor) seriesLength(w *watch) int {
-	if l := m.links.Link(w.id); l != nil && l.Mutual() != wire.Use_USE_NONE {
+	if l := m.links.Link(w.id); l != nil && l.Used() {
 		return m.shortened(m.cfg.DeathProbes+1, w)
 	}
 	if w.isReached() {
@@ -234,7 +234,7 @@ func (m *Monitor) seriesLength(w *watch) int {
 // machines.
 func (m *Monitor) suspect(e env.Env, id idspace.ID) {
 	l := m.links.Link(id)
-	if l == nil || l.Suspect || l.Mine == wire.Use_USE_NONE {
+	if l == nil || l.Suspect || !l.UsedByUs() {
 		return
 	}
 	l.Suspect = true
@@ -270,10 +270,9 @@ func (m *Monitor) down(e env.Env, id idspace.ID, how env.Down) {
 		m.endUnproven(e, l, w)
 		how.Why = env.Unlinked
 	} else if l != nil {
-		known = (l.Mine | l.Theirs) != wire.Use_USE_NONE
-		watched := l.Mine != wire.Use_USE_NONE
+		known = l.UsedByUs() || l.UsedByPeer()
 		m.closeLink(e, id)
-		if watched && how.Why == env.Dead {
+		if l.UsedByUs() && how.Why == env.Dead {
 			m.noteDeath(e, l)
 		}
 	}
@@ -304,7 +303,7 @@ func (m *Monitor) down(e env.Env, id idspace.ID, how env.Down) {
 // tables, in two cases: the peer is still sending messages, or it is still connected and was not
 // probed indirectly.
 func (m *Monitor) isUnproven(l *links.Link, w *watch) bool {
-	if l.Mine != wire.Use_USE_NONE {
+	if l.UsedByUs() {
 		return false
 	}
 	connectedAndUnprobed := !w.closed && !m.isEssential(w)
@@ -325,7 +324,7 @@ func (m *Monitor) endUnproven(e env.Env, l *links.Link, w *watch) {
 // stillSends reports whether the peer of link l has this node in its tables and has sent any
 // message since this node began probing it.
 func stillSends(l *links.Link, w *watch) bool {
-	return l.Theirs != wire.Use_USE_NONE && !l.Heard.Before(w.since)
+	return l.UsedByPeer() && !l.Heard.Before(w.since)
 }
 
 // noteDeath records a neighbor's death and retunes the beacon period. If the death suggests a

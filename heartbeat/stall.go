@@ -57,7 +57,7 @@ func (m *Monitor) Awake(e env.Env) {
 	switch {
 	case !started || !m.open || m.cfg.Asleep < 0:
 	case slept > m.cfg.Asleep:
-		m.reprobe(e, func(l *links.Link) bool { return l.Mine != wire.Use_USE_NONE })
+		m.reprobe(e, (*links.Link).UsedByUs)
 		e.Post(&env.Stalled{For: slept})
 	case late > maxSweepDelay && (a.lastReprobe == 0 || now.Sub(a.lastReprobe) > minReprobeInterval):
 		m.reprobe(e, func(l *links.Link) bool { return l.Mine == wire.Use_USE_LEAF })
@@ -67,7 +67,7 @@ func (m *Monitor) Awake(e env.Env) {
 // tick keeps a timer running in a small overlay, so that Paused misses no pause. Only there can one
 // node be a majority of an object's roots. Other steps postpone the timer, which saves wakeups.
 func (m *Monitor) tick(e env.Env) {
-	if m.activity.tickDue.Sub(e.Now()) < tickInterval*2/3 && m.detectsPauses() && len(m.links.All()) <= maxTickLinks {
+	if m.activity.tickDue.Sub(e.Now()) < tickInterval*2/3 && m.detectsPauses() && m.links.Count() <= maxTickLinks {
 		m.activity.tickDue = e.Now().Add(tickInterval)
 		e.SetTimer(env.TimerKey{Machine: env.Heartbeat, What: timerTick}, tickInterval)
 	}
@@ -75,7 +75,7 @@ func (m *Monitor) tick(e env.Env) {
 
 // detectsPauses reports whether other nodes could take over this node's keys during a pause.
 func (m *Monitor) detectsPauses() bool {
-	return m.open && !m.client && m.cfg.Asleep >= 0 && len(m.links.All()) > 0
+	return m.open && !m.client && m.cfg.Asleep >= 0 && m.links.Count() > 0
 }
 
 // Paused returns the time since the last step if the process has been paused since then, and

@@ -8,7 +8,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
-	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // The beacon period T adapts to the failure rate (MSPastry). A death is detected after T/2 on
@@ -128,7 +127,7 @@ func (m *Monitor) lifetime(now mono.Time, neighbors int) time.Duration {
 func (m *Monitor) retune(e env.Env) {
 	neighbors := 0
 	for _, l := range m.links.All() {
-		if l.Mine != wire.Use_USE_NONE {
+		if l.UsedByUs() {
 			neighbors++
 		}
 	}
@@ -148,7 +147,7 @@ func (m *Monitor) retune(e env.Env) {
 func (m *Monitor) moveForward(e env.Env, period time.Duration) {
 	latest := e.Now().Add(period + period/2)
 	for _, l := range m.links.All() {
-		if w := m.watches.Find(l.ID); l.Mine != wire.Use_USE_NONE && w != nil && latest.Before(w.due) {
+		if w := m.watches.Find(l.ID); l.UsedByUs() && w != nil && latest.Before(w.due) {
 			m.scheduleRoutine(e, l.ID, time.Duration(e.Rand().Int64N(int64(period))))
 		}
 	}

@@ -61,7 +61,7 @@ func (l *Link) Key() *idspace.ID { return &l.ID }
 // onlyClient reports whether the link counts against the limit on clients alone. A peer can claim
 // to be a client on any link, so one that this node uses or has requested counts against Cap.
 func (l *Link) onlyClient() bool {
-	return l.Client && l.Mine == wire.Use_USE_NONE && l.Asked == wire.Use_USE_NONE
+	return l.Client && l.onlyTheirs()
 }
 
 // RTT returns the neighbor's distance, or false if it has not been measured.
@@ -103,6 +103,15 @@ const (
 // Mutual returns the higher of this node's and the neighbor's use of the link. Despite the name,
 // one side using the link is enough. Unlike Worth, Mutual ignores pending requests.
 func (l *Link) Mutual() wire.Use { return max(l.Mine, l.Theirs) }
+
+// Used reports whether either side uses the link. A pending request does not count.
+func (l *Link) Used() bool { return l.Mutual() != wire.Use_USE_NONE }
+
+// UsedByUs reports whether the neighbor is in this node's tables.
+func (l *Link) UsedByUs() bool { return l.Mine != wire.Use_USE_NONE }
+
+// UsedByPeer reports whether this node is in the neighbor's tables, so the link is a backpointer.
+func (l *Link) UsedByPeer() bool { return l.Theirs != wire.Use_USE_NONE }
 
 // timing estimates the RTT of a link with Jacobson's algorithm.
 type timing struct {

@@ -212,7 +212,7 @@ func (t *Table) LikelySince(lived, now mono.Time) bool {
 // other's liveness.
 func (t *Table) Doors(limit int) (packed []byte) {
 	both := slices.DeleteFunc(slices.Clone(t.all), func(l *Link) bool {
-		return l.Mine == wire.Use_USE_NONE || l.Theirs == wire.Use_USE_NONE || l.Suspect || l.srtt == 0
+		return !l.UsedByUs() || !l.UsedByPeer() || l.Suspect || l.srtt == 0
 	})
 	slices.SortStableFunc(both, func(a, b *Link) int { return cmp.Compare(a.distance.rtt(), b.distance.rtt()) })
 	for _, l := range both[:min(limit, len(both))] {
@@ -366,7 +366,7 @@ func (t *Table) Closed() uint64 { return t.closed }
 // Expired returns the links whose backpointer has expired.
 func (t *Table) Expired(now mono.Time) (late []*Link) {
 	for _, l := range t.all {
-		if l.Theirs != wire.Use_USE_NONE && l.Until.Before(now) {
+		if l.UsedByPeer() && l.Until.Before(now) {
 			late = append(late, l)
 		}
 	}

@@ -98,7 +98,7 @@ func (n *Node) noteLocal(now mono.Time, l env.Local) {
 			n.absence.OnJoined(now, func(id idspace.ID) bool { return n.tables.Has(id) || !n.membership.Reaches(id).IsZero() })
 		}
 	case *env.Use:
-		if link := n.links.Link(l.Peer); link != nil && link.Mine == wire.Use_USE_NONE && l.Use != wire.Use_USE_NONE {
+		if link := n.links.Link(l.Peer); link != nil && !link.UsedByUs() && l.Use != wire.Use_USE_NONE {
 			n.absence.OnReached(now, l.Peer)
 			n.noteRelayed(now)
 		}

@@ -24,7 +24,7 @@ func (n *Node) LinkCount() int { return n.links.Count() }
 // LinkedMembers returns the members to which this node has a link that either side uses.
 func (n *Node) LinkedMembers() (ids []idspace.ID) {
 	for _, l := range n.links.All() {
-		if !l.Client && l.Mutual() != wire.Use_USE_NONE {
+		if !l.Client && l.Used() {
 			ids = append(ids, l.ID)
 		}
 	}
@@ -41,7 +41,7 @@ func (n *Node) Known(id idspace.ID) wire.Stamp { return n.membership.Known(id) }
 // Uses yields each neighbor in this node's routing tables, and what this node uses the link for.
 func (n *Node) Uses(yield func(idspace.ID, wire.Use) bool) {
 	for _, l := range n.links.All() {
-		if l.Mine != wire.Use_USE_NONE && !yield(l.ID, l.Mine) {
+		if l.UsedByUs() && !yield(l.ID, l.Mine) {
 			return
 		}
 	}
