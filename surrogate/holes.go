@@ -43,7 +43,7 @@ func (t *Tables) occupied(level int, d idspace.Digit, excluded []idspace.ID) boo
 func (t *Tables) levels() int {
 	n := t.Map.Levels()
 	for _, id := range t.Away {
-		n = max(n, t.Space.CommonPrefix(t.Self, id)+1)
+		n = max(n, t.LevelOf(id)+1)
 	}
 	return n
 }
@@ -55,7 +55,7 @@ func (t *Tables) populated(level int) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(t.Away, func(id idspace.ID) bool { return t.Space.CommonPrefix(t.Self, id) == level })
+	return slices.ContainsFunc(t.Away, func(id idspace.ID) bool { return t.LevelOf(id) == level })
 }
 
 // Arc returns the lowest and the highest ID that belong in hole h.
@@ -65,7 +65,7 @@ func (t *Tables) Arc(h Hole) (lo, hi idspace.ID) {
 
 // Inside reports whether id belongs in hole h.
 func (t *Tables) Inside(h Hole, id idspace.ID) bool {
-	return t.Space.CommonPrefix(t.Self, id) == h.Level && t.Space.Digit(id, h.Level) == h.Digit
+	return t.LevelOf(id) == h.Level && t.Space.Digit(id, h.Level) == h.Digit
 }
 
 // Nearest returns the neighbor with the smallest ring distance to the arc from lo to hi. It ignores

@@ -57,7 +57,7 @@ func (t *Tables) Heirs(key idspace.ID, k int) []idspace.ID {
 	}
 	// The closest successors share the longest prefix with Self. So search the map from the deepest
 	// level up, and stop once the deeper levels have supplied k successors.
-	for level := t.Map.Levels() - 1; level >= 0 && (len(successors) < k || t.Space.CommonPrefix(t.Self, successors[k-1]) <= level); level-- {
+	for level := t.Map.Levels() - 1; level >= 0 && (len(successors) < k || t.LevelOf(successors[k-1]) <= level); level-- {
 		for d := range t.Space.Radix() {
 			slot := t.Map.Slot(level, idspace.Digit(d))
 			for i := range slot {

@@ -91,6 +91,10 @@ func (t *Tables) Turns() uint64 { return t.Map.Turns() + t.Leaves.Turns() }
 // Has reports whether id is in the neighbor map or the leaf set.
 func (t *Tables) Has(id idspace.ID) bool { return t.Map.Has(id) || t.Leaves.Has(id) }
 
+// LevelOf returns the level of the neighbor map that id belongs in: the number of leading digits
+// that it shares with Self.
+func (t *Tables) LevelOf(id idspace.ID) int { return t.Space.CommonPrefix(t.Self, id) }
+
 // cursor iterates over the slots of a neighbor map in order of surrogate distance to a key.
 type cursor struct {
 	level  int

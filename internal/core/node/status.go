@@ -55,7 +55,7 @@ func (n *Node) Status(now mono.Time) Status {
 		Pointers: n.store.Len(), Store: n.store.Stats(), Served: n.served.Len(), Late: n.publish.Late(now), Pending: n.router.Pending(),
 	}
 	for _, l := range n.links.All() {
-		if l.Mutual() != wire.Use_USE_NONE { // skip links that neither side uses yet, such as pending probes
+		if l.Used() { // skip links that neither side uses yet, such as pending probes
 			s.Neighbors = append(s.Neighbors, n.neighbor(l))
 		}
 	}
@@ -70,7 +70,7 @@ func (n *Node) neighbor(l *links.Link) Neighbor {
 		Leaf: n.tables.Leaves.Has(l.ID), Suspect: l.Suspect, Client: l.Client, RTT: rtt,
 	}
 	if n.tables.Map.Has(l.ID) {
-		nb.Level = n.cfg.Space.CommonPrefix(n.cfg.Self, l.ID)
+		nb.Level = n.tables.LevelOf(l.ID)
 		_, nb.Primary = n.tables.Map.Primary(l.ID)
 	}
 	return nb
