@@ -130,7 +130,7 @@ func (m *Member) onRouterProbed(e env.Env, v *env.Verdict, use wire.Use, outdate
 	case use != wire.Use_USE_NONE:
 		m.admit(e, v)
 		m.neighbors.dropExtraRouter(e)
-		if m.tables.Phase == surrogate.Joining && m.tables.Map.Len() > 0 {
+		if m.isJoining() && m.tables.Map.Len() > 0 {
 			m.becomeClient(e)
 		} else if m.tables.Map.Has(v.Peer) && m.tables.Map.Len() == routers {
 			// The routers may not know each other. The new one may have restarted, and lack the last row.

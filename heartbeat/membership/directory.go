@@ -292,10 +292,9 @@ func (p *knownNode) measuredRecently(now mono.Time) bool {
 }
 
 // groupOf returns the label of a node's IP network, or "" if the node is unknown or has none.
-// b.group must not be nil.
 func (b *directory) groupOf(id idspace.ID) string {
 	p := b.find(id)
-	if p == nil {
+	if p == nil || b.group == nil {
 		return ""
 	}
 	if p.group == nil {
@@ -311,4 +310,9 @@ func (b *directory) updateGroup(id idspace.ID) {
 		label := b.group(id, p.record)
 		p.group = &label
 	}
+}
+
+// deleteID removes id from ids in place, and returns the shortened slice.
+func deleteID(ids []idspace.ID, id idspace.ID) []idspace.ID {
+	return slices.DeleteFunc(ids, func(other idspace.ID) bool { return other == id })
 }

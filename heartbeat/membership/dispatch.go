@@ -37,12 +37,7 @@ func (m *Member) OnTimer(e env.Env, k env.TimerKey) {
 }
 
 // Network returns the label of a known node's IP network, or "" if it has none.
-func (m *Member) Network(id idspace.ID) string {
-	if m.known.group == nil {
-		return ""
-	}
-	return m.known.groupOf(id)
-}
+func (m *Member) Network(id idspace.ID) string { return m.known.groupOf(id) }
 
 // Record returns the signed record of node id, or nil if the node is unknown.
 func (m *Member) Record(id idspace.ID) *wire.SignedRecord { return m.known.record(id) }
@@ -102,7 +97,7 @@ func (m *Member) OnRow(e env.Env, from idspace.ID, r *wire.Row) {
 // OnSeeds replaces the list of seeds. If this node is joining, it tries the new seeds next.
 func (m *Member) OnSeeds(e env.Env, s *env.Seeds) {
 	m.partition.onSeeds(e, s)
-	if m.tables.Phase == surrogate.Joining {
+	if m.isJoining() {
 		m.joiner.addSeeds(s)
 	}
 	if m.tables.Phase == surrogate.Client && m.neighbors.isEmpty() {

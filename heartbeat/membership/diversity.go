@@ -25,7 +25,7 @@ func groupQuota(size int) int { return max(2, size/2) }
 // entry of that network is evicted instead.
 func (t *neighborTables) evictionIndex(id idspace.ID, rivals []idspace.ID) (at int) {
 	last := len(rivals) - 1
-	if t.known.group == nil || t.known.groupOf(id) == "" {
+	if t.known.groupOf(id) == "" {
 		return last
 	}
 	group, have, farthest := t.known.groupOf(id), 0, last

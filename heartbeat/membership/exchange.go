@@ -18,10 +18,8 @@ import (
 // Invariants: a received list adds no node to the tables and removes none, but only yields
 // candidates. Digests are stored only for linked peers, and deleted in the period after an unlink.
 type exchanger struct {
+	nodeState
 	cfg         Config
-	tables      *surrogate.Tables
-	links       *links.Table
-	known       *directory
 	neighbors   *neighborTables
 	unreachable *unreachableSet
 	sampler     *peerSampler
@@ -49,7 +47,7 @@ func (x *exchanger) sendLeaves(e env.Env, to idspace.ID, why exchangeStep) {
 	digest, have := x.abridge(e, to, leafList, why, &l)
 	up, down := x.spanClaim()
 	e.Send(to, &wire.LeafSet{
-		Refs: l.refs, Coords: l.coords, WantReply: why == stepRequest, Up: up, Down: down,
+		Refs: l.refs, WantReply: why == stepRequest, Up: up, Down: down,
 		Digest: digest, Have: have, DeadRefs: x.links.Hints(to, e.Now()), HubRef: x.candidates.hubRef(e),
 	})
 }
@@ -66,7 +64,7 @@ func (x *exchanger) exchangeRow(e env.Env) {
 		row = x.preferKnownRows(e, row)
 	}
 	if to, ok := randomOf(e, row); ok {
-		level := x.tables.Space.CommonPrefix(x.tables.Self, to)
+		level := x.tables.LevelOf(to)
 		x.beginExchange(rowList, to)
 		x.sendRow(e, to, level, stepRequest)
 	}
@@ -147,7 +145,7 @@ func (x *exchanger) sendRow(e env.Env, to idspace.ID, level int, step exchangeSt
 		}
 	}
 	digest, have := uint32(0), uint32(0)
-	if level == x.tables.Space.CommonPrefix(x.tables.Self, to) {
+	if level == x.tables.LevelOf(to) {
 		digest, have = x.abridge(e, to, rowList, step, &l)
 	}
 	e.Send(to, &wire.Row{
@@ -182,12 +180,14 @@ func (x *exchanger) schedule(e env.Env, what uint8, period time.Duration) {
 		period = soonest
 	case age < EagerFor:
 		period = min(max(age/ageDivisor, soonest), period)
-	case what == timerLeaf:
-		period = x.exchanges[leafList].stretch(x.neighbors.unchangedFor(leafList, e.Now()), period)
-	case age > mapBuildTime:
-		period = x.exchanges[rowList].stretch(x.neighbors.unchangedFor(rowList, e.Now()), 2*period)
 	default:
-		period = x.exchanges[rowList].stretch(x.neighbors.unchangedFor(rowList, e.Now()), period)
+		list := rowList
+		if what == timerLeaf {
+			list = leafList
+		} else if age > mapBuildTime {
+			period *= 2
+		}
+		period = x.exchanges[list].stretch(x.neighbors.unchangedFor(list, e.Now()), period)
 	}
 	e.SetTimer(timerKey(what), env.Jitter(e, period))
 }
@@ -222,7 +222,7 @@ func (x *exchanger) onRow(e env.Env, from idspace.ID, r *wire.Row) {
 	open := x.handleRefs(e, from, r.Refs, r.Coords)
 	x.passHints(e, from, r.DeadRefs)
 	lacking := false
-	if int(r.Level) == x.tables.Space.CommonPrefix(x.tables.Self, from) {
+	if int(r.Level) == x.tables.LevelOf(from) {
 		lacking = x.updateDigests(incomingList{from, rowList, r.Digest, r.Have, r.Whole() && !open})
 	}
 	requested := r.WantReply && int(r.Level) < x.tables.Space.Digits()
@@ -282,7 +282,7 @@ func (x *exchanger) refill(e env.Env, gone idspace.ID) {
 		return
 	}
 	x.lastRefill = e.Now()
-	level := x.tables.Space.CommonPrefix(x.tables.Self, gone)
+	level := x.tables.LevelOf(gone)
 	if to, ok := randomOf(e, x.tables.Map.Row(level)); ok {
 		x.sendRow(e, to, level, stepRequest)
 	}

@@ -4,12 +4,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
-	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // explorer measures non-neighbors to find closer entries for the neighbor map (proximity neighbor
@@ -18,10 +16,8 @@ import (
 // Invariants: its probes are optional, and start only while the probe queue is not full. Random
 // probes are at least minInterval apart.
 type explorer struct {
+	nodeState
 	minInterval time.Duration // Config.Sample
-	tables      *surrogate.Tables
-	links       *links.Table
-	known       *directory
 	neighbors   *neighborTables
 	sampler     *peerSampler
 	candidates  *probeQueue
@@ -53,12 +49,6 @@ func (x *explorer) explorationDue(e env.Env) bool {
 		interval = max(interval, 6*x.minInterval)
 	}
 	return x.lastExploration == 0 || e.Now().Sub(x.lastExploration) >= max(x.minInterval, interval)
-}
-
-// underChurn reports whether the neighbors are known to live for less than longLifetime.
-func (x *explorer) underChurn() bool {
-	lifetime := x.links.Lifetime()
-	return lifetime > 0 && lifetime < longLifetime
 }
 
 // explore measures the RTT to a random node of among, if such a probe is due. The node replaces a

@@ -28,8 +28,7 @@ type incomingLinks struct {
 // need not dial it. If so, id is remembered, and expectLinksOf probes it later if it has not
 // dialed.
 func (c *incomingLinks) expectsLinkFrom(id idspace.ID) bool {
-	s, self := c.tables.Space, c.tables.Self
-	if c.surrogate.IsZero() || c.opened[id] || s.CommonPrefix(self, id) < s.CommonPrefix(self, c.surrogate) {
+	if c.surrogate.IsZero() || c.opened[id] || c.tables.LevelOf(id) < c.tables.LevelOf(c.surrogate) {
 		return false
 	}
 	if !slices.Contains(c.expected, id) {
@@ -50,7 +49,7 @@ func (c *incomingLinks) noteLinkFrom(from idspace.ID) {
 		c.opened = make(map[idspace.ID]bool)
 	}
 	c.opened[from] = true
-	c.expected = slices.DeleteFunc(c.expected, func(id idspace.ID) bool { return id == from })
+	c.expected = deleteID(c.expected, from)
 }
 
 // await starts waiting to be dialed by the recipients of the given surrogate's multicast.
@@ -71,7 +70,7 @@ func (c *incomingLinks) reset() { *c = incomingLinks{tables: c.tables} }
 // then. This node then waits to be dialed instead of dialing (see incomingLinks).
 func (j *joiner) noteOtherJoiners(from idspace.ID) {
 	a := &j.attempt
-	if j.tables.Phase == surrogate.Joining && !a.late && !a.inserted && (a.surrogate.IsZero() || a.surrogate == from) && !slices.Contains(a.insertedBy, from) {
+	if j.isJoining() && !a.late && !a.inserted && (a.surrogate.IsZero() || a.surrogate == from) && !slices.Contains(a.insertedBy, from) {
 		j.incoming.await(from)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
@@ -18,10 +17,8 @@ import (
 // Invariants: every multicast that announces a joiner gets exactly one InsertingDone. No insertion
 // is added while maxInsertions are in progress, and each has an expiry timer.
 type inserter struct {
-	tables      *surrogate.Tables
-	links       *links.Table
+	nodeState
 	router      *routing.Router
-	known       *directory
 	neighbors   *neighborTables
 	unreachable *unreachableSet
 	candidates  *probeQueue
@@ -79,7 +76,7 @@ func (in *inserter) onHop(e env.Env, r *wire.Routed, at routing.At) routing.Verd
 		e.Emit(&env.Dropped{Why: "join: " + err.Error(), Peer: at.From})
 		return routing.Continue
 	}
-	if at.From == in.tables.Self || id == in.tables.Self || in.tables.Phase != surrogate.Active {
+	if at.From == in.tables.Self || id == in.tables.Self || !in.isActive() {
 		return routing.Continue
 	}
 	if at.Root || routing.ByWayOfMembers(r) {
@@ -124,10 +121,10 @@ func (in *inserter) readJoin(e env.Env, r *wire.Routed) (*wire.Join, idspace.ID,
 // join request is a repeat, insert only resends the result, if there is one yet. If the node has
 // restarted with a new generation, the insertion starts over.
 func (in *inserter) insert(e env.Env, id idspace.ID) {
-	generation := in.known.find(id).stamp.Generation
+	generation := in.known.generation(id)
 	if i := in.insertions[id]; i != nil && i.asSurrogate && i.generation == generation {
 		if i.result != nil {
-			in.sendInserted(e, id, i)
+			e.SendDial(id, i.result, env.Required)
 		}
 		return
 	}
@@ -135,7 +132,7 @@ func (in *inserter) insert(e env.Env, id idspace.ID) {
 	i.asSurrogate = true
 	in.probeJoiner(e, id, i)
 	in.reportOtherJoiners(e, id)
-	i.holes = in.holes(in.tables.Space.CommonPrefix(in.tables.Self, id))
+	i.holes = in.holes(in.tables.LevelOf(id))
 	if records := in.recordsAfterReply(id); len(records) > 0 {
 		e.SendDial(id, &wire.Records{Records: records}, env.Required)
 	}
@@ -173,7 +170,7 @@ func (in *inserter) atInsertionLimit(id idspace.ID) bool {
 			continue
 		}
 		all++
-		if in.known.group != nil && in.known.groupOf(id) != "" && in.known.groupOf(other) == in.known.groupOf(id) {
+		if in.known.groupOf(id) != "" && in.known.groupOf(other) == in.known.groupOf(id) {
 			same++
 		}
 	}
@@ -232,7 +229,7 @@ func (in *inserter) onInserting(e env.Env, x *env.Inserting) {
 	case err != nil || in.tables.Phase == surrogate.Idle:
 		e.Post(&env.InsertingDone{Spread: x.Spread, Failed: true})
 	case !in.needsJoiner(id):
-		if in.tables.Phase == surrogate.Active && in.closerThanSurrogate(id, x.Insertion.Holes) {
+		if in.isActive() && in.closerThanSurrogate(id, x.Insertion.Holes) {
 			in.sendFillers(e, id, x.Insertion.Holes)
 		}
 		e.Post(&env.InsertingDone{Spread: x.Spread})
@@ -256,7 +253,7 @@ func (in *inserter) needsJoiner(id idspace.ID) bool {
 // The result can be true only if the surrogate is not the true root of the joining node's ID
 // (docs/protocol/membership.md §5.7). Such a surrogate knows no nodes with the longer prefix.
 func (in *inserter) closerThanSurrogate(joiner idspace.ID, holes []byte) bool {
-	return len(holes) > 0 && 2*in.tables.Space.CommonPrefix(in.tables.Self, joiner) >= len(holes)
+	return len(holes) > 0 && 2*in.tables.LevelOf(joiner) >= len(holes)
 }
 
 func (in *inserter) addJoiner(e env.Env, id idspace.ID, x *env.Inserting) {
@@ -335,7 +332,7 @@ func (in *inserter) handOver(e env.Env, id idspace.ID, i *insertion) {
 // id. Recipients can then tell id about nodes for those slots, including nodes that have joined
 // since.
 func (in *inserter) startMulticast(e env.Env, id idspace.ID, i *insertion) {
-	level := in.tables.Space.CommonPrefix(in.tables.Self, id)
+	level := in.tables.LevelOf(id)
 	i.announced = &wire.Insertion{Record: i.record, Holes: i.holes}
 	e.Post(&env.Insert{Node: id, Digits: level, Insertion: i.announced})
 }
@@ -350,14 +347,10 @@ func (in *inserter) onSpread(e env.Env, x *env.Inserted) {
 		return
 	}
 	i.result = &wire.Inserted{Generation: i.generation, Reached: uint32(x.Reached), Failed: uint32(x.Failed)}
-	in.sendInserted(e, x.Node, i)
+	e.SendDial(x.Node, i.result, env.Required)
 	if x.Failed > 0 {
 		in.forgetInsertion(e, x.Node)
 	}
-}
-
-func (in *inserter) sendInserted(e env.Env, id idspace.ID, i *insertion) {
-	e.SendDial(id, i.result, env.Required)
 }
 
 // joinerState is the outcome of this node's part in inserting a joining node. joinerKnown means

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/leafset"
-	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
@@ -57,10 +56,8 @@ import (
 // Invariant: a joiner forwards the requests that it receives. It answers as root only after these
 // have been answered or have timed out, so a key never has two roots at the same time.
 type joiner struct {
-	tables     *surrogate.Tables
-	links      *links.Table
+	nodeState
 	router     *routing.Router
-	known      *directory
 	neighbors  *neighborTables
 	routers    *routerSet
 	incoming   *incomingLinks
@@ -184,7 +181,7 @@ func (j *joiner) onJoin(e env.Env, r *env.JoinRequest) {
 		e.Deliver(&env.Outcome{Call: r.Call, Status: env.Busy, Error: "already joined or joining"})
 		return
 	}
-	seeds := slices.DeleteFunc(slices.Clone(r.Seeds), func(id idspace.ID) bool { return id == j.tables.Self })
+	seeds := deleteID(slices.Clone(r.Seeds), j.tables.Self)
 	if r.Client && len(seeds) == 0 {
 		e.Deliver(&env.Outcome{Call: r.Call, Status: env.NoRoute, Error: "a client needs at least one seed"})
 		return
@@ -229,7 +226,6 @@ func (j *joiner) askSeed(e env.Env) {
 // of that seed. If the seed does not respond, the next attempt waits for the join timer, so that
 // dead seeds are not retried in a tight loop.
 func (j *joiner) sendRequest(e env.Env) {
-	own := j.known.find(j.tables.Self)
 	j.attempt.request = e.Rand().Uint64()
 	excluded := slices.Clone(j.tables.Self[:])
 	for _, s := range j.attempt.unreachable {
@@ -238,7 +234,7 @@ func (j *joiner) sendRequest(e env.Env) {
 	j.router.Defer(e, j.seed())
 	j.router.RouteVia(e, &wire.Routed{
 		Call: j.attempt.request, Key: j.tables.Self[:], BodyKind: wire.BodyKind_BODY_JOIN,
-		Body: wire.Pack(&wire.Join{Record: own.record}), Excluded: excluded,
+		Body: wire.Pack(&wire.Join{Record: j.known.record(j.tables.Self)}), Excluded: excluded,
 		DeadlineMs: uint32(j.attemptTimeout() / time.Millisecond),
 	}, j.seed())
 }
@@ -246,7 +242,7 @@ func (j *joiner) sendRequest(e env.Env) {
 // onReply handles the surrogate's reply to this node's join request. The reply carries node records
 // from the surrogate, and neighbor map rows from the nodes on the request's path.
 func (j *joiner) onReply(e env.Env, r *wire.Routed) {
-	if j.tables.Phase != surrogate.Joining || !j.attempt.awaits(r) || !j.attempt.surrogate.IsZero() {
+	if !j.isJoining() || !j.attempt.awaits(r) || !j.attempt.surrogate.IsZero() {
 		return
 	}
 	if r.Refusal != wire.Refusal_REFUSAL_NONE {
@@ -317,12 +313,11 @@ func (j *joiner) requestRowRecords(e env.Env, l *wire.Loan) {
 // onInserted handles a surrogate's report on the multicast that announced this node. The report may
 // arrive before the join reply that identifies the surrogate.
 func (j *joiner) onInserted(e env.Env, from idspace.ID, i *wire.Inserted) {
-	own := j.known.find(j.tables.Self)
 	if from == j.incoming.surrogate {
 		j.expectLinksOf(e, idspace.ID{})
 	}
 	switch {
-	case j.tables.Phase != surrogate.Joining || j.attempt.request == 0 || i.Generation != own.stamp.Generation:
+	case !j.isJoining() || j.attempt.request == 0 || i.Generation != j.known.generation(j.tables.Self):
 	case i.Failed > 0 && from == j.attempt.surrogate && j.attempt.stage == inserting:
 		// A node that missed the multicast could still act as root for this node's keys, so retry the
 		// join soon.
@@ -344,7 +339,7 @@ func (j *joiner) onInserted(e env.Env, from idspace.ID, i *wire.Inserted) {
 // has reported the insertion complete, and the closest ring neighbors have added this node to their
 // tables.
 func (j *joiner) drainIfReady(e env.Env) {
-	if j.tables.Phase != surrogate.Joining || j.attempt.stage == draining || !j.attempt.inserted || j.attempt.suspended() {
+	if !j.isJoining() || j.attempt.stage == draining || !j.attempt.inserted || j.attempt.suspended() {
 		return
 	}
 	if !j.ringConfirmed() {
@@ -372,7 +367,7 @@ func (j *joiner) ringConfirmed() bool {
 		if l == nil || !j.tables.Leaves.Has(id) {
 			return false
 		}
-		if awaited := !l.Suspect && l.Theirs == wire.Use_USE_NONE; awaited {
+		if awaited := !l.Suspect && !l.UsedByPeer(); awaited {
 			return false
 		}
 	}
@@ -388,7 +383,7 @@ const confirmers = 2
 // joining have been answered. From then on, no other node can answer as root for a key that this
 // node owns.
 func (j *joiner) onDrained(e env.Env) {
-	if j.tables.Phase == surrogate.Joining && j.attempt.stage == draining {
+	if j.isJoining() && j.attempt.stage == draining {
 		j.activate(e)
 	}
 }
@@ -419,7 +414,7 @@ func (j *joiner) finish(e env.Env, as surrogate.Phase) {
 // insertion, and for draining.
 func (j *joiner) onTimer(e env.Env) {
 	switch {
-	case j.tables.Phase != surrogate.Joining:
+	case !j.isJoining():
 	case e.Now() < j.attempt.suspendedUntil:
 		e.SetTimer(joinTimer, j.attempt.suspendedUntil.Sub(e.Now()))
 	case j.attempt.suspended():
@@ -441,7 +436,7 @@ func (j *joiner) onTimer(e env.Env) {
 // restart starts a join in progress over, after this node's generation has changed.
 func (j *joiner) restart(e env.Env) {
 	switch {
-	case j.tables.Phase != surrogate.Joining || j.attempt.stage == draining:
+	case !j.isJoining() || j.attempt.stage == draining:
 	case j.attempt.suspended():
 		j.abandon(e)
 	default:
@@ -455,7 +450,7 @@ func (j *joiner) restart(e env.Env) {
 // caller missed the result.
 func (j *joiner) onCancel(e env.Env, call env.Call) {
 	switch {
-	case j.tables.Phase == surrogate.Joining && j.attempt.call == call:
+	case j.isJoining() && j.attempt.call == call:
 		j.suspend(e)
 	case j.last.call == call && call != 0:
 		j.last.callerGone = true

@@ -7,7 +7,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
-	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // This file has the choice of seeds and timeouts for the attempts of a join (join.go).
@@ -111,7 +110,7 @@ const enoughSeeds = 16
 
 // suggestSeed adds a node that a lookup has returned to the seeds of a join in progress.
 func (j *joiner) suggestSeed(id idspace.ID) {
-	if j.tables.Phase == surrogate.Joining && !j.tables.Client && len(j.attempt.seeds) < enoughSeeds {
+	if j.isJoining() && !j.tables.Client && len(j.attempt.seeds) < enoughSeeds {
 		j.addSeeds(&env.Seeds{IDs: []idspace.ID{id}, More: j.attempt.more})
 	}
 }
@@ -123,7 +122,7 @@ func (j *joiner) seed() idspace.ID {
 // isSeed reports whether id is the seed of the current join attempt and the surrogate has not
 // replied yet. Until that reply, the seed must not be added to the tables.
 func (j *joiner) isSeed(id idspace.ID) bool {
-	return j.tables.Phase == surrogate.Joining && !j.tables.Client && j.attempt.surrogate.IsZero() && j.attempt.turn > 0 && id == j.seed()
+	return j.isJoining() && !j.tables.Client && j.attempt.surrogate.IsZero() && j.attempt.turn > 0 && id == j.seed()
 }
 
 func (j *joiner) onSeedProbed(v *env.Verdict) { j.attempt.seedAnswered = v.Alive }

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
@@ -29,7 +28,7 @@ func (m *Member) OnLeave(e env.Env, l *env.LeaveRequest) {
 		return
 	}
 	phase := surrogate.Leaving
-	if m.tables.Phase == surrogate.Joining {
+	if m.isJoining() {
 		phase = surrogate.GivingUp
 		m.joiner.giveUp(e)
 	}
@@ -40,9 +39,7 @@ func (m *Member) OnLeave(e env.Env, l *env.LeaveRequest) {
 //
 // Invariants: the Leave messages are sent once, and timerLeave is set until the leave is complete.
 type departure struct {
-	tables    *surrogate.Tables
-	links     *links.Table
-	known     *directory
+	nodeState
 	neighbors *neighborTables
 
 	call           env.Call
@@ -94,7 +91,7 @@ const maxReplacements = 4
 // with this node's ID than the peer's ID does.
 func (d *departure) replacements(to idspace.ID) []byte {
 	refs := d.neighbors.leafRefs()
-	level, named := d.tables.Space.CommonPrefix(d.tables.Self, to)+1, 0
+	level, named := d.tables.LevelOf(to)+1, 0
 	for ; level < d.tables.Map.Levels(); level++ {
 		for _, n := range d.tables.Map.Row(level) {
 			if named < maxReplacements && !d.tables.Leaves.Has(n.ID) {

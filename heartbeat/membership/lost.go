@@ -63,7 +63,7 @@ func (p *partitionHealer) onDown(e env.Env, d *env.Down) {
 	if node != nil {
 		node.recheck = d.Why == env.Dead
 		p.lost.add(lostNode{id: d.Peer, record: node.record, at: e.Now()}, maxLost)
-		if p.postponed && p.tables.Phase == surrogate.Active {
+		if p.postponed && p.isActive() {
 			p.schedule(e) // shorten the interval just once, or churn would keep resetting the timer
 		}
 	}
@@ -74,7 +74,7 @@ func (p *partitionHealer) onDown(e env.Env, d *env.Down) {
 		return // the peer is alive, so do not mark it gone
 	}
 	p.known.markGone(d.Peer, e.Now().Add(deathTTL))
-	if p.tables.Phase == surrogate.Active && p.neighbors.isEmpty() && p.absence.Lost(e.Now(), isolationTimeout) >= minLostForIsolation {
+	if p.isActive() && p.neighbors.isEmpty() && p.absence.Lost(e.Now(), isolationTimeout) >= minLostForIsolation {
 		p.becomeIsolated(e)
 	}
 }
@@ -112,7 +112,7 @@ func (p *partitionHealer) admitted(e env.Env, id idspace.ID) {
 	if p.merge.isOpen(e.Now()) { // It may have joined since the notice was sent.
 		p.announceMerge(e, []idspace.ID{id})
 	}
-	if now := e.Now(); p.tables.Phase == surrogate.Active && p.merge.isOpen(now) && now.Sub(p.overlayFoundAt) > mergeWindowLength && now.Sub(p.sent) > mergeWindowLength/10 {
+	if now := e.Now(); p.isActive() && p.merge.isOpen(now) && now.Sub(p.overlayFoundAt) > mergeWindowLength && now.Sub(p.sent) > mergeWindowLength/10 {
 		p.probeExcludingSelf(e, id) // otherwise id would route the probe straight back
 	}
 }

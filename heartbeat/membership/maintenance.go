@@ -55,7 +55,7 @@ func (m *Member) applyProbeResult(e env.Env, v *env.Verdict, use wire.Use) {
 		if !v.Left && m.unreachable.retryBeforeDeath(e, v.Peer) {
 			return
 		}
-		if last, ok := m.unreachable.nodes[v.Peer]; ok && !v.Left && m.tables.Phase == surrogate.Active && !m.absence.IsMissing(v.Peer) {
+		if last, ok := m.unreachable.nodes[v.Peer]; ok && !v.Left && m.isActive() && !m.absence.IsMissing(v.Peer) {
 			m.absence.OnLost(e.Now(), v.Peer, last.confirmedAt)
 		}
 		if p := m.known.find(v.Peer); p != nil && len(m.tables.Away) == 0 {

@@ -115,15 +115,35 @@ const (
 	timerPositionCheck              // next lookup that verifies this node's ring position
 )
 
+// nodeState is the state that the parts of a Member share.
+type nodeState struct {
+	tables *surrogate.Tables
+	links  *links.Table
+	known  *directory
+}
+
+func (s *nodeState) isActive() bool { return s.tables.Phase == surrogate.Active }
+
+func (s *nodeState) isJoining() bool { return s.tables.Phase == surrogate.Joining }
+
+// sameSlot reports whether a and b belong in the same slot of the neighbor map.
+func (s *nodeState) sameSlot(a, b idspace.ID) bool {
+	return s.tables.Space.CommonPrefix(a, b) > s.tables.LevelOf(b)
+}
+
+// underChurn reports whether the neighbors are known to live for less than longLifetime.
+func (s *nodeState) underChurn() bool {
+	lifetime := s.links.Lifetime()
+	return lifetime > 0 && lifetime < longLifetime
+}
+
 // Member is the membership state machine of one node. All its state is in its parts, each of which
 // calls only parts that are listed before it. Member is not safe for concurrent use.
 type Member struct {
+	nodeState
 	cfg     Config
-	tables  *surrogate.Tables
-	links   *links.Table
 	absence *absence.Ledger
 
-	known       *directory
 	unreachable *unreachableSet
 	routers     *routerSet
 	neighbors   *neighborTables
@@ -175,23 +195,23 @@ func New(cfg Config, d Deps) (*Member, error) {
 // buildTables creates the parts that choose, probe and store neighbors.
 func (m *Member) buildTables() {
 	m.unreachable = &unreachableSet{
-		tables: m.tables, links: m.links, known: m.known,
-		nodes: make(map[idspace.ID]unreachableNode),
+		nodeState: m.nodeState,
+		nodes:     make(map[idspace.ID]unreachableNode),
 	}
 	m.routers = &routerSet{tables: m.tables}
 	m.neighbors = &neighborTables{
-		tables: m.tables, links: m.links, known: m.known,
+		nodeState:   m.nodeState,
 		unreachable: m.unreachable, routers: m.routers, noProximity: m.cfg.NoProximity,
 	}
-	m.sampler = &peerSampler{disabled: m.cfg.NoSampledPeers, tables: m.tables, links: m.links, known: m.known}
+	m.sampler = &peerSampler{disabled: m.cfg.NoSampledPeers, nodeState: m.nodeState}
 	m.incoming = &incomingLinks{tables: m.tables}
 	m.candidates = &probeQueue{
-		limit: m.cfg.Probes, tables: m.tables, links: m.links, known: m.known, neighbors: m.neighbors,
+		limit: m.cfg.Probes, nodeState: m.nodeState, neighbors: m.neighbors,
 		unreachable: m.unreachable, sampler: m.sampler, incoming: m.incoming,
 		probing: make(map[idspace.ID]wire.Use), forHoleCheck: make(map[idspace.ID]bool),
 	}
 	m.explorer = &explorer{
-		minInterval: m.cfg.Sample, tables: m.tables, links: m.links, known: m.known,
+		minInterval: m.cfg.Sample, nodeState: m.nodeState,
 		neighbors: m.neighbors, sampler: m.sampler, candidates: m.candidates,
 	}
 }
@@ -200,25 +220,25 @@ func (m *Member) buildTables() {
 func (m *Member) buildProtocols(router *routing.Router) {
 	merge, doubts := new(mergeWindow), &rootDoubts{router: router}
 	m.exchanger = &exchanger{
-		cfg: m.cfg, tables: m.tables, links: m.links, known: m.known, neighbors: m.neighbors,
+		cfg: m.cfg, nodeState: m.nodeState, neighbors: m.neighbors,
 		unreachable: m.unreachable, sampler: m.sampler, candidates: m.candidates, explorer: m.explorer,
 		merge: merge, digests: make(map[idspace.ID]*[listKinds]digestPair),
 	}
-	m.stall = &stallRecovery{tables: m.tables, links: m.links, doubts: doubts}
+	m.stall = &stallRecovery{nodeState: m.nodeState, doubts: doubts}
 	m.partition = &partitionHealer{
-		cfg: m.cfg.Partition, tables: m.tables, router: router, known: m.known, neighbors: m.neighbors,
+		cfg: m.cfg.Partition, nodeState: m.nodeState, router: router, neighbors: m.neighbors,
 		candidates: m.candidates, doubts: doubts, merge: merge, scheduleExchanges: m.exchanger.scheduleBoth,
 		absence: m.absence,
 	}
 	m.inserter = &inserter{
-		tables: m.tables, links: m.links, router: router, known: m.known, neighbors: m.neighbors,
+		nodeState: m.nodeState, router: router, neighbors: m.neighbors,
 		unreachable: m.unreachable, candidates: m.candidates, insertions: make(map[idspace.ID]*insertion),
 		absence: m.absence,
 	}
-	m.departure = &departure{tables: m.tables, links: m.links, known: m.known, neighbors: m.neighbors}
-	m.position = &positionCheck{tables: m.tables, links: m.links}
+	m.departure = &departure{nodeState: m.nodeState, neighbors: m.neighbors}
+	m.position = &positionCheck{nodeState: m.nodeState}
 	m.joiner = &joiner{
-		tables: m.tables, links: m.links, router: router, known: m.known, neighbors: m.neighbors,
+		nodeState: m.nodeState, router: router, neighbors: m.neighbors,
 		routers: m.routers, incoming: m.incoming, candidates: m.candidates, position: m.position,
 		exchanges: m.exchanger, selfProbes: m.partition,
 		absence: m.absence,

@@ -1,14 +1,12 @@
 package membership
 
 import (
-	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
-	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // mergeWindow is the period during which two overlays merge. During a merge, a node can become the
@@ -88,7 +86,7 @@ func (p *partitionHealer) announceMerge(e env.Env, peers []idspace.ID) {
 // overlays open their windows before any root changes.
 func (p *partitionHealer) onStrangers(e env.Env, from idspace.ID, s *wire.Strangers) {
 	left := min(time.Duration(s.LeftMs)*time.Millisecond, mergeWindowLength)
-	isMember := p.tables.Phase == surrogate.Active || (p.tables.Phase == surrogate.Joining && !p.tables.Client)
+	isMember := p.isActive() || (p.isJoining() && !p.tables.Client)
 	if !isMember || e.Now().Add(left).Sub(max(p.merge.until, e.Now())) < mergeWindowLength/2 {
 		return // this node is not a member, or the notice barely extends the window
 	}
@@ -98,7 +96,7 @@ func (p *partitionHealer) onStrangers(e env.Env, from idspace.ID, s *wire.Strang
 		return
 	}
 	p.openMergeWindow(e, left)
-	p.announceMerge(e, slices.DeleteFunc(p.neighbors.all(), func(id idspace.ID) bool { return id == from }))
+	p.announceMerge(e, deleteID(p.neighbors.all(), from))
 	if e.Now().Sub(p.sent) > mergeWindowLength {
 		p.probeIn(e, mergeWindowLength/5)
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
-	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // Nearest returns up to limit known members that are closest to key, best candidate for key's root
@@ -83,7 +82,7 @@ func (m *Member) Spacing() float64 {
 	leaves := m.tables.Leaves
 	up, down := leaves.CW(), leaves.CCW()
 	switch {
-	case len(up) == 0 && m.neighbors.isEmpty() && !m.tables.Client && m.tables.Phase == surrogate.Active:
+	case len(up) == 0 && m.neighbors.isEmpty() && !m.tables.Client && m.isActive():
 		return math.Pow(2, 64) // Whether it is cut off is for package absence to decide.
 	case len(up) == 0:
 		return math.Pow(2, 64) / float64(max(m.countMembers(), 1))
@@ -106,7 +105,7 @@ func (m *Member) countMembers() (n int) {
 
 // isMember reports whether p is currently a member, as far as this node knows.
 func (m *Member) isMember(p *knownNode) bool {
-	return !p.client && !p.gone && (p.id != m.tables.Self || m.tables.Phase == surrogate.Active)
+	return !p.client && !p.gone && (p.id != m.tables.Self || m.isActive())
 }
 
 // maxRootDistance is the largest plausible distance between a key and its root, as a multiple of

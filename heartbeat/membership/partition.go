@@ -61,10 +61,9 @@ func (c *PartitionConfig) settings() []defaults.Setting {
 // Invariants: except for probeStranger, only the reply to the latest self-probe counts; at most
 // maxSeeds seeds and maxLost lost neighbors are kept.
 type partitionHealer struct {
+	nodeState
 	cfg               PartitionConfig
-	tables            *surrogate.Tables
 	router            *routing.Router
-	known             *directory
 	neighbors         *neighborTables
 	candidates        *probeQueue
 	doubts            *rootDoubts
@@ -99,7 +98,7 @@ func (p *partitionHealer) onSeeds(e env.Env, s *env.Seeds) {
 	known := p.seeds
 	p.setSeeds(s.IDs)
 	added := slices.DeleteFunc(slices.Clone(p.seeds), func(id idspace.ID) bool { return slices.Contains(known, id) })
-	if p.tables.Phase == surrogate.Active && (len(added) > 0 || p.neighbors.isEmpty()) {
+	if p.isActive() && (len(added) > 0 || p.neighbors.isEmpty()) {
 		p.added = slices.DeleteFunc(append(p.added, added...), func(id idspace.ID) bool { return !slices.Contains(p.seeds, id) })
 		p.probeIn(e, p.cfg.Eager/2)
 	}
@@ -131,7 +130,7 @@ func (p *partitionHealer) onReachable(e env.Env, r *env.Reachable) {
 const maxSeeds = 64
 
 func (p *partitionHealer) setSeeds(seeds []idspace.ID) {
-	p.seeds = slices.DeleteFunc(slices.Clone(seeds), func(id idspace.ID) bool { return id == p.tables.Self })
+	p.seeds = deleteID(slices.Clone(seeds), p.tables.Self)
 	p.seeds = p.seeds[:min(len(p.seeds), maxSeeds)]
 }
 
@@ -170,7 +169,7 @@ func (p *partitionHealer) probeIn(e env.Env, in time.Duration) {
 // startProbe begins a self-probe, which checks for a partition. It chooses a seed and checks
 // that it is alive. Once the seed has responded, onProbeResult sends the self-probe.
 func (p *partitionHealer) startProbe(e env.Env) {
-	if p.tables.Phase != surrogate.Active {
+	if !p.isActive() {
 		return
 	}
 	p.schedule(e)
@@ -194,7 +193,7 @@ func (p *partitionHealer) startProbe(e env.Env) {
 		p.probeIn(e, p.cfg.Eager)
 	}
 	p.candidate, p.call = seeds[e.Rand().IntN(len(seeds))], 0
-	p.added = slices.DeleteFunc(p.added, func(id idspace.ID) bool { return id == p.candidate })
+	p.added = deleteID(p.added, p.candidate)
 	if !p.candidates.isProbing(p.candidate) {
 		p.candidates.measure(e, p.candidate)
 	}
@@ -215,7 +214,7 @@ func (p *partitionHealer) onProbeResult(e env.Env, v *env.Verdict, use wire.Use)
 	if v.Alive {
 		p.known.clearGone(v.Peer, e.Now())
 	}
-	if v.Peer != p.candidate || p.tables.Phase != surrogate.Active {
+	if v.Peer != p.candidate || !p.isActive() {
 		return false
 	}
 	p.candidate = idspace.ID{}

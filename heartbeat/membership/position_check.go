@@ -3,19 +3,16 @@ package membership
 import (
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
-	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // positionCheck verifies a new member's position on the ring.
 //
 // Invariant: a join causes at most 1 + len(positionCheckDelays) lookups.
 type positionCheck struct {
-	tables *surrogate.Tables
-	links  *links.Table
+	nodeState
 
 	began    mono.Time    // when this node became a member
 	repeats  int          // further lookups scheduled since then
@@ -34,7 +31,7 @@ func (c *positionCheck) begin(e env.Env, seeds []idspace.ID) {
 func (c *positionCheck) noteRingNeighbor() { c.found = true }
 
 func (c *positionCheck) onTimer(e env.Env) {
-	if c.tables.Phase == surrogate.Active && c.needsLookup() {
+	if c.isActive() && c.needsLookup() {
 		c.lookUp(e, c.via)
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/leafset"
-	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
@@ -20,10 +19,8 @@ import (
 // Invariants: consider starts no probe while 2×limit are in flight; queue holds each node once, and
 // at most maxQueued nodes.
 type probeQueue struct {
+	nodeState
 	limit       int // Config.Probes
-	tables      *surrogate.Tables
-	links       *links.Table
-	known       *directory
 	neighbors   *neighborTables
 	unreachable *unreachableSet
 	sampler     *peerSampler
@@ -79,7 +76,7 @@ func (q *probeQueue) need(e env.Env, id idspace.ID) (wire.Use, env.Priority) {
 	use := q.neighbors.want(id)
 	if use == wire.Use_USE_LEAF {
 		switch rank := q.ringRank(id); {
-		case rank < confirmers && q.tables.Phase == surrogate.Joining:
+		case rank < confirmers && q.isJoining():
 			return use, env.Awaited
 		case rank >= q.tables.Leaves.PerSide() && e.Conn(id).State < env.Queued:
 			use = q.neighbors.wantInMap(id)
@@ -172,7 +169,7 @@ func (q *probeQueue) enoughProbing(id idspace.ID, want wire.Use) bool {
 	}
 	for at, use := range q.probing { // only counts, so iteration order does not matter
 		rival := use == want || (want == wire.Use_USE_SOLE && use > want)
-		if rival && q.neighbors.sameSlot(id, at) {
+		if rival && q.sameSlot(id, at) {
 			room--
 			if room == 0 {
 				return true
@@ -281,7 +278,7 @@ func (q *probeQueue) probeQueued(e env.Env) {
 // fillSlot probes the known nodes that could take the place of node dead, if its slot is now empty.
 func (q *probeQueue) fillSlot(e env.Env, dead idspace.ID) {
 	for _, p := range q.known.order {
-		if p.id != dead && q.tables.Map.FillsHole(p.id) && q.neighbors.sameSlot(p.id, dead) {
+		if p.id != dead && q.tables.Map.FillsHole(p.id) && q.sameSlot(p.id, dead) {
 			q.consider(e, p.id)
 		}
 	}
@@ -306,7 +303,7 @@ func (q *probeQueue) considerAll(e env.Env) {
 // probing.
 func (q *probeQueue) considerKnown(e env.Env) (lacking bool) {
 	for _, l := range q.links.All() {
-		if l.Mine == wire.Use_USE_NONE && l.Theirs != wire.Use_USE_NONE {
+		if !l.UsedByUs() && l.UsedByPeer() {
 			q.consider(e, l.ID)
 		}
 	}
@@ -348,7 +345,7 @@ func (q *probeQueue) onNamed(e env.Env, n *env.HoleCandidate) {
 		e.Emit(&env.Dropped{Why: "node record: " + err.Error()})
 	case q.tables.Has(id):
 		e.Post(&env.HoleCandidateResult{Peer: id, Alive: true})
-	case q.known.foundDeadRecently(e, id) || q.tables.Phase != surrogate.Active:
+	case q.known.foundDeadRecently(e, id) || !q.isActive():
 		e.Post(&env.HoleCandidateResult{Peer: id})
 	case q.unreachable.freshRelay(e, id) != idspace.ID{}:
 		e.Post(&env.HoleCandidateResult{Peer: id, Alive: true, By: q.unreachable.freshRelay(e, id)})
@@ -369,10 +366,7 @@ func (q *probeQueue) onNamed(e env.Env, n *env.HoleCandidate) {
 func (q *probeQueue) notifyHoleCheck(e env.Env, v *env.Verdict) {
 	if q.forHoleCheck[v.Peer] {
 		delete(q.forHoleCheck, v.Peer)
-		by := v.By
-		if by.IsZero() {
-			by = q.unreachable.freshRelay(e, v.Peer)
-		}
+		by := cmp.Or(v.By, q.unreachable.freshRelay(e, v.Peer))
 		e.Post(&env.HoleCandidateResult{Peer: v.Peer, Alive: v.Alive || !by.IsZero(), By: by})
 	}
 }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
-	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // Recovery is the strategy that decides when a node exchanges its tables with peers.
@@ -39,7 +38,7 @@ func (c Config) reactiveDefaults() Config {
 // reactToLoss exchanges tables with other neighbors immediately after a neighbor is lost. It does
 // so only in Reactive recovery.
 func (x *exchanger) reactToLoss(e env.Env, l loss) {
-	if x.cfg.Recovery != Reactive || x.tables.Phase != surrogate.Active {
+	if x.cfg.Recovery != Reactive || !x.isActive() {
 		return
 	}
 	if l.inLeaves {
@@ -59,7 +58,7 @@ type loss struct {
 // reactToEntry exchanges leaf sets with all ring neighbors if the new neighbor id has entered the
 // leaf set. It does so only in Reactive recovery.
 func (x *exchanger) reactToEntry(e env.Env, id idspace.ID) {
-	if x.cfg.Recovery == Reactive && x.tables.Phase == surrogate.Active && x.tables.Leaves.Has(id) {
+	if x.cfg.Recovery == Reactive && x.isActive() && x.tables.Leaves.Has(id) {
 		x.broadcastLeaves(e)
 	}
 }
@@ -74,7 +73,7 @@ func (x *exchanger) broadcastLeaves(e env.Env) {
 // askRow looks for a replacement for the lost neighbor gone. It exchanges rows with the primary of
 // every slot in the row that contained that neighbor.
 func (x *exchanger) askRow(e env.Env, gone idspace.ID) {
-	level := x.tables.Space.CommonPrefix(x.tables.Self, gone)
+	level := x.tables.LevelOf(gone)
 	for _, n := range x.tables.Map.Row(level) {
 		if _, first := x.tables.Map.Primary(n.ID); first {
 			x.sendRow(e, n.ID, level, stepRequest)

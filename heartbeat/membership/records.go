@@ -91,11 +91,9 @@ func (m *Member) OnHello(e env.Env, from idspace.ID, h *wire.Hello) {
 	m.known.noteReported(e, from)
 	m.incoming.noteLinkFrom(from)
 	m.checkGeneration(e, from, h)
-	p := m.known.find(from)
-	switch {
-	case h.Record != nil:
+	if h.Record != nil {
 		m.candidates.learn(e, []*wire.SignedRecord{h.Record})
-	case p != nil:
+	} else {
 		m.candidates.consider(e, from)
 	}
 }

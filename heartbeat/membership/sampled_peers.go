@@ -4,11 +4,9 @@ import (
 	"encoding/binary"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
-	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // Peer sampling defends against malicious nodes that take over the neighbor map by appearing to
@@ -45,10 +43,8 @@ func (d *sampledPeers) at(s slotAt) *knownNode {
 //
 // Invariant: a directory entry is marked as sampled exactly if it is in slots.
 type peerSampler struct {
+	nodeState
 	disabled bool // Config.NoSampledPeers
-	tables   *surrogate.Tables
-	links    *links.Table
-	known    *directory
 
 	slots               sampledPeers
 	secret              uint64        // random hash key for sampleRank; 0 until needed
@@ -58,7 +54,7 @@ type peerSampler struct {
 
 // slotOf returns the slot that id belongs in, or false if its level has no sampled peers.
 func (s *peerSampler) slotOf(id idspace.ID) (slotAt, bool) {
-	level := s.tables.Space.CommonPrefix(s.tables.Self, id)
+	level := s.tables.LevelOf(id)
 	if level >= sampledLevels {
 		return slotAt{}, false
 	}

@@ -17,8 +17,7 @@ const reportTTLDivisor = 4
 // reportExpired reports whether p was last reported alive so long ago that it is probably dead.
 // Reports expire only under high churn.
 func (q *probeQueue) reportExpired(e env.Env, p *knownNode) bool {
-	lifetime := q.links.Lifetime()
-	return lifetime > 0 && lifetime < longLifetime && e.Now().Sub(p.lastReported) > lifetime/reportTTLDivisor
+	return q.underChurn() && e.Now().Sub(p.lastReported) > q.links.Lifetime()/reportTTLDivisor
 }
 
 // goneAndUnreported reports whether p has left or died, and no peer has listed it as alive since

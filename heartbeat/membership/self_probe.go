@@ -8,7 +8,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 	"github.com/tapestry-dolr/tapestry/routing"
-	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // A self-probe is a request that a node routes to its own ID through another member. If the request
@@ -37,7 +36,7 @@ const maxStrangerProbes, strangerInterval = 64, time.Second
 // probeStranger routes a self-probe through a connected node. No beacon precedes it, so that node
 // cannot have added this one to its tables yet, and the first reply is conclusive.
 func (p *partitionHealer) probeStranger(e env.Env, id idspace.ID) {
-	if p.tables.Phase == surrogate.Active && p.strangersPaid.Sub(e.Now()) < maxStrangerProbes*strangerInterval {
+	if p.isActive() && p.strangersPaid.Sub(e.Now()) < maxStrangerProbes*strangerInterval {
 		p.strangersPaid = max(p.strangersPaid, e.Now()).Add(strangerInterval)
 		call := e.Rand().Uint64()
 		p.strangerCalls = append(p.strangerCalls[max(len(p.strangerCalls)+1-maxStrangerProbes, 0):], call)
@@ -137,7 +136,7 @@ func (p *partitionHealer) neighborhood(requester idspace.ID) *wire.SelfProbeRepl
 func (p *partitionHealer) OnReply(e env.Env, r *wire.Routed) {
 	isLatest, i := p.call != 0 && r.Call == p.call, slices.Index(p.strangerCalls, r.Call)
 	switch {
-	case (!isLatest && i < 0) || r.Refusal != wire.Refusal_REFUSAL_NONE || p.tables.Phase != surrogate.Active:
+	case (!isLatest && i < 0) || r.Refusal != wire.Refusal_REFUSAL_NONE || !p.isActive():
 		return
 	case isLatest:
 		p.call = 0

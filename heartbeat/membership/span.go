@@ -7,7 +7,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
-	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // The covered span is the arc of the ring around this node in which it knows every node
@@ -20,7 +19,7 @@ import (
 // neighbors on each side lie in the covered span, the arc in which this node knows every node. Each
 // count is sent plus one, because 0 means that the sender is not a member.
 func (x *exchanger) spanClaim() (up, down uint32) {
-	if x.tables.Phase != surrogate.Active {
+	if !x.isActive() {
 		return 0, 0
 	}
 	u, d := x.tables.Leaves.Span()

@@ -3,10 +3,8 @@ package membership
 import (
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
-	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 const (
@@ -22,7 +20,7 @@ const (
 // root until its closest ring neighbors have responded or been found dead
 // (docs/design/failures.md#stalled-nodes).
 func (m *Member) OnStalled(e env.Env, _ *env.Stalled) {
-	if m.tables.Phase != surrogate.Active {
+	if !m.isActive() {
 		return // joins and leaves have their own timeouts
 	}
 	m.stall.begin(e)
@@ -35,8 +33,7 @@ func (m *Member) OnStalled(e env.Env, _ *env.Stalled) {
 //
 // Invariant: timerStalled is set for as long as doubtStalled is.
 type stallRecovery struct {
-	tables *surrogate.Tables
-	links  *links.Table
+	nodeState
 	doubts *rootDoubts
 
 	wokeAt mono.Time // end of the last stall
@@ -54,7 +51,7 @@ func (s *stallRecovery) begin(e env.Env) {
 func (s *stallRecovery) check(e env.Env) {
 	since := e.Now().Sub(s.wokeAt)
 	heard := since >= minStallRecovery && s.heardSince(s.wokeAt)
-	if s.tables.Phase != surrogate.Active || heard || since >= JoinTimeout {
+	if !s.isActive() || heard || since >= JoinTimeout {
 		s.doubts.remove(doubtStalled)
 		return
 	}

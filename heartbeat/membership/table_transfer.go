@@ -35,7 +35,7 @@ func (p *recordBudget) add(r *wire.SignedRecord) bool {
 // row's level is the length of the prefix that the two nodes' IDs share.
 func (in *inserter) rowFor(joiner idspace.ID) *wire.Loan {
 	l := &wire.Loan{Lender: in.known.record(in.tables.Self)}
-	for _, n := range in.tables.Map.Row(in.tables.Space.CommonPrefix(in.tables.Self, joiner)) {
+	for _, n := range in.tables.Map.Row(in.tables.LevelOf(joiner)) {
 		if n.ID != joiner && len(l.Refs) < wire.MaxRefs*10 {
 			l.Refs = in.known.appendRefs(l.Refs, n.ID)
 		}
@@ -136,7 +136,7 @@ func (in *inserter) sendFillers(e env.Env, joiner idspace.ID, holes []byte) {
 			(2*l+2 > len(holes) || binary.BigEndian.Uint16(holes[2*l:])&(1<<s.Digit(id, l)) != 0)
 	}
 	for _, id := range in.tables.Map.Pins() {
-		if (id != joiner && s.CommonPrefix(id, joiner) >= s.CommonPrefix(in.tables.Self, joiner)) || fits(id) {
+		if (id != joiner && in.multicastReaches(id, joiner)) || fits(id) {
 			refs = in.known.appendRefs(refs, id)
 		}
 	}
@@ -170,8 +170,7 @@ func (in *inserter) otherJoiners(joiner idspace.ID) (ids []idspace.ID) {
 // multicastReaches reports whether node id would receive the multicast if this node announced the
 // joining node joiner.
 func (in *inserter) multicastReaches(id, joiner idspace.ID) bool {
-	s := in.tables.Space
-	return s.CommonPrefix(id, joiner) >= s.CommonPrefix(in.tables.Self, joiner)
+	return in.tables.Space.CommonPrefix(id, joiner) >= in.tables.LevelOf(joiner)
 }
 
 // reportOtherJoiners sends joiner the references of the nodes that are joining concurrently.

@@ -8,7 +8,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/leafset"
 	"github.com/tapestry-dolr/tapestry/neighbormap"
-	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
@@ -22,9 +21,7 @@ import (
 // Invariants, which check verifies: heartbeat knows the use of every table entry, and neither table
 // has room for an entry of the other.
 type neighborTables struct {
-	tables      *surrogate.Tables
-	links       *links.Table
-	known       *directory
+	nodeState
 	unreachable *unreachableSet
 	routers     *routerSet
 	hub         hubState // written by probeQueue
@@ -214,11 +211,6 @@ func (t *neighborTables) onSuspect(e env.Env, x *env.Suspect) {
 	e.Post(&env.Changed{})
 }
 
-// sameSlot reports whether a and b belong in the same slot of the neighbor map.
-func (t *neighborTables) sameSlot(a, b idspace.ID) bool {
-	return t.tables.Space.CommonPrefix(a, b) > t.tables.Space.CommonPrefix(t.tables.Self, b)
-}
-
 // all returns all nodes in the tables, sorted by ID.
 func (t *neighborTables) all() (ids []idspace.ID) {
 	ids = t.tables.Leaves.All()
@@ -351,7 +343,7 @@ func (t *neighborTables) wouldBeWrongRoot(id idspace.ID) bool {
 // losesKeysTo reports whether the slots from id's digit up to this node's hold no other node.
 func (t *neighborTables) losesKeysTo(id idspace.ID) bool {
 	s := t.tables.Space
-	level := s.CommonPrefix(t.tables.Self, id)
+	level := t.tables.LevelOf(id)
 	own, mask := s.Digit(t.tables.Self, level), idspace.Digit(s.Radix()-1)
 	for d := s.Digit(id, level); d != own; d = (d + 1) & mask {
 		if slot := t.tables.Map.Slot(level, d); len(slot) > 1 || (len(slot) == 1 && slot[0].ID != id) {

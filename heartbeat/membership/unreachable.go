@@ -4,11 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
-	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // unreachableNode is a live node that other nodes can reach but this node cannot
@@ -34,9 +32,7 @@ const (
 //
 // Invariant: nodes and tables.Away hold the same nodes, at most maxUnreachable.
 type unreachableSet struct {
-	tables *surrogate.Tables
-	links  *links.Table
-	known  *directory
+	nodeState
 
 	nodes map[idspace.ID]unreachableNode
 }
@@ -78,7 +74,7 @@ func (u *unreachableSet) makeRoomFor(id idspace.ID) {
 	t := u.tables
 	sharesSlot := func(a idspace.ID) bool {
 		return slices.ContainsFunc(t.Away, func(b idspace.ID) bool {
-			return a != b && t.Space.CommonPrefix(a, b) > t.Space.CommonPrefix(t.Self, a)
+			return a != b && u.sameSlot(b, a)
 		})
 	}
 	if len(u.nodes) < maxUnreachable || sharesSlot(id) {
@@ -113,7 +109,7 @@ func (u *unreachableSet) retryBeforeDeath(e env.Env, id idspace.ID) bool {
 func (u *unreachableSet) remove(id idspace.ID) {
 	if u.has(id) {
 		delete(u.nodes, id)
-		u.tables.Away = slices.DeleteFunc(u.tables.Away, func(at idspace.ID) bool { return at == id })
+		u.tables.Away = deleteID(u.tables.Away, id)
 	}
 }
 
