@@ -90,11 +90,11 @@ func (w *handshakeWindow) opensAt(now mono.Time, p env.Priority) (at mono.Time) 
 	if p < env.Awaited && w.isCollapsed(now) { // Inbound handshakes share the link, and cannot be paced.
 		at = max(at, w.acceptedAt.Add(w.mean))
 	}
-	if pause := w.overloadPause(now); p == env.Awaited {
-		at = max(at, w.beganAt.Add(pause/3))
-	} else {
-		at = max(at, w.beganAt.Add(pause))
+	pause := w.overloadPause(now)
+	if p == env.Awaited {
+		pause /= 3
 	}
+	at = max(at, w.beganAt.Add(pause))
 	if count >= size {
 		at = max(at, w.inFlight[count-size].since.Add(min(max(2*w.mean, minOverdue), maxOverdue)))
 	}

@@ -22,7 +22,7 @@ func (m *Machine) OnDialed(id idspace.ID) bool {
 		return false
 	}
 	if all := m.contacts.of(dialed); len(all) == maxDialed {
-		victim := all[keptDialed:].first(func(c *contact) bool { return c.isDown() })
+		victim := all[keptDialed:].first((*contact).isDown)
 		if victim == nil {
 			return false
 		}

@@ -293,7 +293,7 @@ func (j *joiner) situation(usable contacts) situation {
 		unconfigured: j.seeds.unconfigured, listing: j.seeds.isListing(), unanswered: j.seeds.unanswered,
 		founding: j.founding, onFailure: j.request.OnFailure,
 		changing: j.change.ofRole(), returning: j.change.active && j.change.from == Interim,
-		stranded: j.outage.isStranded() || (j.change.active && j.change.to == Interim),
+		stranded: j.outage.stranded || (j.change.active && j.change.to == Interim),
 	}
 	s.exhausted = j.failedAt != 0 && len(without(usable.ids(), j.failedVia)) == 0
 	if len(usable) > 0 {

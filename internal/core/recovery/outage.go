@@ -31,8 +31,10 @@ type outage struct {
 	since     mono.Time // 0 outside an outage
 	readyAt   mono.Time // when the node has last entered an overlay
 	checkFrom mono.Time // earlier checks of the contacts do not count
-	stranded  bool      // see isStranded
 	cutOffAt  mono.Time // when the node was last cut off, or entered an overlay during an outage
+	// stranded is set if a client has been without routers for minOutage, all members that it knows
+	// have failed to respond, and an admitted local peer has responded.
+	stranded bool
 
 	// via is non-nil while a node that is no interim member is in the overlay of these ones.
 	via []idspace.ID
@@ -47,10 +49,6 @@ func (m *Machine) SetLocalPeers(ids []idspace.ID) { m.contacts.set(local, ids) }
 // isCutOff reports whether the node is in an overlay of interim members. Only evidence of the
 // regular overlay ends that state, and the mere loss of neighbors never does.
 func (o *outage) isCutOff() bool { return o.role == Interim || o.via != nil }
-
-// isStranded reports whether a client has been without routers for minOutage, all members that it
-// knows have failed to respond, and an admitted local peer has responded.
-func (o *outage) isStranded() bool { return o.stranded }
 
 // isMerged reports whether an interim member has been in the regular overlay for mergeTime, and one
 // of its members has responded since.

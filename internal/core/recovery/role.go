@@ -99,7 +99,7 @@ func (s *state) endInterim() {
 func (j *joiner) pollRole() {
 	s := standing{
 		mode: j.cfg.Mode, role: j.role, reach: j.reach, hasNeighbors: j.members > 0,
-		stranded: j.outage.isStranded(), merged: j.outage.isMerged(), backingOff: !j.dueOrWake(j.changeAt),
+		stranded: j.outage.stranded, merged: j.outage.isMerged(), backingOff: !j.dueOrWake(j.changeAt),
 	}
 	next := s.nextRole()
 	if next == j.role || j.frozen {

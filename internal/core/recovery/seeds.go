@@ -238,7 +238,7 @@ func (m *Machine) OnSeeds(now mono.Time, lookup int, seeds []Seed) {
 	if lookup != l.number {
 		return
 	}
-	seeds = slices.Clone(seeds[:min(len(seeds), maxSeeds-l.count)])
+	seeds = seeds[:min(len(seeds), maxSeeds-l.count)]
 	l.count += len(seeds)
 	var anonymous []Address
 	for _, s := range seeds {
