@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/protocol/env"
-	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
@@ -16,10 +15,10 @@ const reasonDeclined = "the message was declined"
 
 // onDeclined handles the reply r, with which a handler has declined the message.
 func (c *Carrier) onDeclined(e env.Env, s *send, r *wire.Routed) {
-	call, by := env.Call(r.Call), wire.ID(r.Trail[len(r.Trail)-idspace.Size:])
+	call := env.Call(r.Call)
 	s.peerBusy = true
 	if s.Raced {
-		s.Choice.Declined = append(slices.Clip(s.Choice.Declined), by)
+		s.Choice.Declined = append(slices.Clip(s.Choice.Declined), replier(r))
 	}
 	if s.isCopy(call) {
 		c.copyFailed(e, s, r)

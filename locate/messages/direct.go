@@ -58,7 +58,7 @@ func (c *Carrier) onReplyTimeout(e env.Env, s *send) {
 		setTimer(e, timerDirect, s.Call, c.Router.RetryAfter(e))
 	default:
 		s.probing = true
-		e.Post(&env.Probe{Peer: s.destination(), Use: wire.Use_USE_NONE, For: env.Messages})
+		probe(e, s.destination())
 	}
 }
 
@@ -118,7 +118,12 @@ func (c *Carrier) verifyRefusal(e env.Env, s *send, why wire.Refusal, r hopRefus
 	s.last, s.verifying, s.verified = why, r, true
 	stopTimer(e, timerDirect, s.Call)
 	setTimer(e, timerVerify, s.Call, verifyTimeout)
-	e.Post(&env.Probe{Peer: s.destination(), Use: wire.Use_USE_NONE, For: env.Messages})
+	probe(e, s.destination())
+}
+
+// probe starts a liveness probe of a node. OnVerdict receives the result.
+func probe(e env.Env, node idspace.ID) {
+	e.Post(&env.Probe{Peer: node, Use: wire.Use_USE_NONE, For: env.Messages})
 }
 
 // OnVerdict handles v, the result of a liveness probe, and continues the sends whose

@@ -25,38 +25,29 @@ func (c *Carrier) Lead(e env.Env, r *wire.Routed, open func(idspace.ID) bool) (l
 	if err != nil {
 		return lead, false
 	}
-	if m.App == cancelApp && r.Exact && open(wire.ID(r.Key)) { // Unlike a message, it may go to a dead node.
-		return routing.Lead{To: wire.ID(r.Key)}, true
-	}
-	if len(m.Guid) == 0 {
-		if !r.Exact || !strings.HasPrefix(m.App, builtinAppPrefix) {
-			return lead, false
+	var routes []route
+	switch to := wire.ID(r.Key); {
+	case m.App == cancelApp && r.Exact && open(to): // Unlike a message, it may go to a dead node.
+		return routing.Lead{To: to}, true
+	case len(m.Guid) == 0:
+		if r.Exact && strings.HasPrefix(m.App, builtinAppPrefix) {
+			routes = c.routes(e, to, nil, open)
 		}
-		routes := c.routes(e, wire.ID(r.Key), nil, open)
+	case r.Exact:
+		routes = c.routes(e, to, c.Store.Lookup(objectOf(m), to), open)
 		if len(routes) == 0 {
-			return lead, false
+			routes = c.lookupRoutes(e, r, wire.IDs(m.Via), open)
 		}
-		return routing.Lead{To: routes[0].first}, true
-	}
-	key := objectOf(m)
-	if !r.Exact {
-		if m.Race == 0 || c.Served.Has(key) {
-			return lead, false
-		}
-		raced := racedCopy{m.Id, wire.ID(r.Key)}
+	case m.Race != 0 && !c.Served.Has(objectOf(m)):
+		raced := racedCopy{m.Id, to}
 		if earlier, ok := c.redirects[raced]; ok && m.App == cancelApp { // The nearest server may have changed.
 			return earlier, true
 		}
-		lead, ok = c.hintToNearest(e, key, open)
+		lead, ok = c.hintToNearest(e, objectOf(m), open)
 		if ok {
 			putRecent(c.redirects, raced, lead)
 		}
 		return lead, ok
-	}
-	server := wire.ID(r.Key)
-	routes := c.routes(e, server, c.Store.Lookup(key, server), open)
-	if len(routes) == 0 {
-		routes = c.lookupRoutes(e, r, wire.IDs(m.Via), open)
 	}
 	if len(routes) == 0 {
 		return lead, false

@@ -2,7 +2,6 @@ package messages
 
 import (
 	"github.com/tapestry-dolr/tapestry/protocol/env"
-	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // OnMeasure probes a server for a caller that ranks the servers of an object. The result is
@@ -13,7 +12,7 @@ func (c *Carrier) OnMeasure(e env.Env, m *env.MeasureRequest) {
 		return
 	}
 	c.measuring[m.Server] = append(c.measuring[m.Server], m.Call)
-	e.Post(&env.Probe{Peer: m.Server, Use: wire.Use_USE_NONE, For: env.Messages})
+	probe(e, m.Server)
 }
 
 // endMeasurements passes the result of a probe to the callers that wait for it.

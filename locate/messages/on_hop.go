@@ -184,3 +184,6 @@ func (c *Carrier) origin(r *wire.Routed) idspace.ID {
 	}
 	return idspace.ID(r.Path[:idspace.Size])
 }
+
+// replier returns the claimed sender of the reply r, whose trail must not be empty.
+func replier(r *wire.Routed) idspace.ID { return wire.ID(r.Trail[len(r.Trail)-idspace.Size:]) }

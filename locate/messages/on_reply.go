@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/protocol/env"
-	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
@@ -31,7 +30,7 @@ func (c *Carrier) OnReply(e env.Env, r *wire.Routed) {
 	}
 	if _, ok := s.seal.open(sealedRefusal, r.Body); !ok && r.Refusal == wire.Refusal_REFUSAL_NO_HANDLER {
 		// The node may have lost the feature wire.Sealing. Its hello has its current record.
-		e.Post(&env.Probe{Peer: s.destination(), Use: wire.Use_USE_NONE, For: env.Messages})
+		probe(e, s.destination())
 		s.reason = "or the node is back at release 0.10.0, and the next call will reach it"
 	}
 	if s.attemptOf(call).isRepeat(r) {
@@ -148,8 +147,7 @@ func refusedByServer(s *send, r *wire.Routed) bool {
 
 // isFromServer reports whether r comes from the node to which the message was addressed.
 func isFromServer(s *send, r *wire.Routed) bool {
-	n := len(r.Trail)
-	return s.hasDestination() && n > 0 && idspace.ID(r.Trail[n-idspace.Size:]) == s.destination()
+	return s.hasDestination() && len(r.Trail) > 0 && replier(r) == s.destination()
 }
 
 // onRefused handles an attempt that was certainly not delivered: it tries the next server or ends

@@ -164,14 +164,14 @@ func (p *poller) applyReply(e env.Env, r *wire.Routed) (missed bool) {
 	if err != nil || len(m.Payload)%idspace.Size != 1 || len(m.Payload) > 1+wire.MaxRouters*idspace.Size || len(r.Trail) == 0 {
 		return true
 	}
-	from := r.Trail[len(r.Trail)-idspace.Size:]
+	from := replier(r)
 	progress := m.Payload[0]
 	switch {
 	case progress == progressRunning:
 		p.confirmed = e.Now()
 	case progress == progressFinished: // The reply may still be queued on a slow link.
 	case p.node.IsZero(): // The root may have changed since the message was delivered.
-		p.excluded = slices.Concat(p.excluded, from)
+		p.excluded = slices.Concat(p.excluded, from[:])
 		if len(p.excluded) > maxNewRoots*idspace.Size {
 			p.excluded = nil
 		}
@@ -179,7 +179,7 @@ func (p *poller) applyReply(e env.Env, r *wire.Routed) (missed bool) {
 	case progress == progressRestarted:
 		return true
 	}
-	p.node = cmp.Or(p.node, wire.ID(from))
+	p.node = cmp.Or(p.node, from)
 	p.routers = m.Payload[1:]
 	p.excluded = nil
 	p.misses = 0
