@@ -65,7 +65,7 @@ func (a *audit) isOwnPointer(f *wire.FoundReplica) bool {
 // advance sends the next queries, and finishes the audit when all keys are done.
 func (a *audit) advance(e env.Env) {
 	a.lookup.advance(e)
-	if a.lookup.running() && a.lookup.done() {
+	if a.lookup.running() && allDone(a.lookup.keys) {
 		a.finish(e)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/locate/vicinity"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
@@ -35,10 +34,7 @@ type replica struct {
 
 // The collector validates the servers in replies, and adds them to lookups.
 type collector struct {
-	cfg   *Config
-	links Links
-	view  *vicinity.View
-	store *pointers.Store
+	*resources
 	names *names
 }
 

@@ -123,3 +123,6 @@ func compareFirstResponse(a, b *replica) int {
 	}
 	return compareReplicas(&x, &y)
 }
+
+// firstN returns the first n elements of s, or all if there are fewer.
+func firstN[T any](s []T, n int) []T { return s[:min(len(s), n)] }

@@ -1,7 +1,6 @@
 package locate
 
 import (
-	"github.com/tapestry-dolr/tapestry/locate/vicinity"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
@@ -15,14 +14,7 @@ const maxIterative = 64
 // iterations holds what all iterative lookups share (iterative.go). It also owns the two kinds that
 // no object lookup has started, its tasks: audits (audit.go) and neighbor searches (settle.go).
 type iterations struct {
-	cfg       *Config
-	router    querier
-	links     Links
-	view      *vicinity.View
-	directory Directory
-	doubts    doubts
-	deaths    *deaths
-	times     *replyTimes
+	*resources
 
 	running int                         // number of running iterative lookups
 	queries map[env.Call]iterativeQuery // their queries in flight
@@ -41,7 +33,7 @@ func (its *iterations) start(cfg iterativeConfig) *iterativeLookup {
 // startTask registers an audit or a neighbor search, and returns a request with a new call number
 // and the default deadline. onDeadline is called at that deadline, unless endTask is called first.
 func (its *iterations) startTask(e env.Env, onDeadline func(env.Env)) *env.LocateRequest {
-	request := &env.LocateRequest{Call: env.Call(e.Rand().Uint64()), Deadline: e.Now().Add(giveUpTime)}
+	request := &env.LocateRequest{Call: newCall(e), Deadline: e.Now().Add(giveUpTime)}
 	its.tasks[request.Call] = onDeadline
 	setTimer(e, timerDeadline, request.Call, request.Deadline)
 	return request

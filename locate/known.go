@@ -25,7 +25,7 @@ func (a *lookup) known() knownReplicas {
 	if a.Fresh {
 		return nil
 	}
-	return slices.Clone(a.found[:min(len(a.found), wire.MaxFound)])
+	return slices.Clone(firstN(a.found, wire.MaxFound))
 }
 
 // pack returns the fingerprints of k for the query with the given call number.

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/locate/vicinity"
 	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
@@ -17,11 +16,7 @@ import (
 // The prober measures the RTTs to the servers that lookups have found, and so verifies that they
 // are alive.
 type prober struct {
-	cfg    *Config
-	router querier
-	links  Links
-	view   *vicinity.View
-	times  *replyTimes
+	*resources
 	// conclude ends a lookup whose servers have been measured, or resumes its search.
 	conclude func(env.Env, *lookup)
 
@@ -57,9 +52,7 @@ func (p *prober) advance(e env.Env, a *lookup) {
 	if a.phase != measuring {
 		return
 	}
-	for _, r := range a.found {
-		p.fillKnownRTT(e, r)
-	}
+	p.fillKnownRTTs(e, a)
 	probe := p.selectProbes(a, e.Now())
 	if len(probe) == 0 && !a.awaitsProbes() {
 		p.conclude(e, a)
@@ -101,18 +94,20 @@ func (r *replica) needsProbe() bool {
 	return !r.Measured && !r.probing && !r.unreachable && (r.isNeighbor || !r.node.Client)
 }
 
-// fillKnownRTT copies the RTT of the link to r's server into r, if there is a link. If the server
-// has not been heard from for maxSilence, it may be dead. The RTT is then not marked as
+// fillKnownRTTs copies into each replica the RTT of the link to its server, if there is a link. If
+// the server has not been heard from for maxSilence, it may be dead. The RTT is then not marked as
 // measured, so that the server may still be probed. Without a link, an earlier lookup's probe may
 // serve.
-func (p *prober) fillKnownRTT(e env.Env, r *replica) {
-	if r.Server == p.cfg.Self {
-		r.RTT, r.Measured = 0, true
-	} else if rtt, ok := p.links.RTT(r.Server); ok && !r.verified && !r.unreachable {
-		heard, healthy := p.links.Heard(r.Server)
-		r.RTT, r.Measured, r.isNeighbor, r.linked = rtt, healthy && e.Now().Sub(heard) < maxSilence, true, healthy
-	} else if rtt, ok := p.view.JustProbed(r.Server, e.Now()); ok && r.needsProbe() && !r.reportedDead {
-		r.RTT, r.OwnRTT, r.Measured = rtt, true, true
+func (p *prober) fillKnownRTTs(e env.Env, a *lookup) {
+	for _, r := range a.found {
+		if r.Server == p.cfg.Self {
+			r.RTT, r.Measured = 0, true
+		} else if rtt, ok := p.links.RTT(r.Server); ok && !r.verified && !r.unreachable {
+			heard, healthy := p.links.Heard(r.Server)
+			r.RTT, r.Measured, r.isNeighbor, r.linked = rtt, healthy && e.Now().Sub(heard) < maxSilence, true, healthy
+		} else if rtt, ok := p.view.JustProbed(r.Server, e.Now()); ok && r.needsProbe() && !r.reportedDead {
+			r.RTT, r.OwnRTT, r.Measured = rtt, true, true
+		}
 	}
 }
 
@@ -220,7 +215,7 @@ func (p *prober) forget(e env.Env, a *lookup) {
 			stale = append(stale, r)
 		}
 	}
-	for i, r := range stale[:min(len(stale), maxMeasured)] {
+	for i, r := range firstN(stale, maxMeasured) {
 		if i == maxMeasured-1 { // Any of the others gets the last turn, since it may only seem to be far.
 			r = stale[i+int(uint64(a.Call)%uint64(len(stale)-i))]
 		}
@@ -253,9 +248,7 @@ func (p *prober) streamLocal(e env.Env, a *lookup) {
 		return
 	}
 	a.dropWithdrawn()
-	for _, r := range a.found {
-		p.fillKnownRTT(e, r)
-	}
+	p.fillKnownRTTs(e, a)
 	slices.SortFunc(a.found, byRTT)
 	localRTT := a.site.view.LocalRTT()
 	bestMatch, _ := a.zone().match(a.Zone)

@@ -81,7 +81,7 @@ func (ls *lookups) askNearby(e env.Env, a *lookup) {
 		if a.phase == finished {
 			return
 		}
-		call := env.Call(e.Rand().Uint64())
+		call := newCall(e)
 		a.near = append(a.near, call)
 		ls.queries[call] = query{lookup: a, near: true}
 		r := router.newQuery(e, &a.LocateRequest, call, key, &wire.Locate{Here: true, AskNearby: ls.view.IsClient()})
@@ -123,7 +123,7 @@ func (ls *lookups) askForClient(e env.Env, r *wire.Routed, m *wire.Locate, reply
 		return
 	}
 	a := ls.startLookup(e, &env.LocateRequest{
-		Call: env.Call(e.Rand().Uint64()), GUID: wire.ID(m.Guid), App: m.App, Goal: env.GoalList, Limit: int(min(m.Limit, wire.MaxFound)),
+		Call: newCall(e), GUID: wire.ID(m.Guid), App: m.App, Goal: env.GoalList, Limit: int(min(m.Limit, wire.MaxFound)),
 		Zone: m.Zone, Local: m.Local, Within: r.Within(), Deadline: e.Now().Add(probeTimeout),
 	})
 	a.nearby = nearbyState{client: r, reply: reply, needsProofs: !m.Trusting}

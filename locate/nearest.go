@@ -77,11 +77,11 @@ func (p *prober) certainAt(a *lookup, best *replica) (at mono.Time) {
 		switch class := compareClass(r, best); {
 		case class < 0:
 			return a.probes.end
-		case class > 0 || !r.probing:
-		case r.RTT < best.RTT:
-			at = max(at, p.overdueAt(a, r), r.probedAt.Add(r.probeRTTs()*best.RTT))
-		default:
+		case class == 0 && r.probing:
 			at = max(at, r.probedAt.Add(r.probeRTTs()*best.RTT))
+			if r.RTT < best.RTT {
+				at = max(at, p.overdueAt(a, r))
+			}
 		}
 	}
 	return at

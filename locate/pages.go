@@ -44,7 +44,7 @@ func (rs *responder) page(e env.Env, key pointers.Key, by requester, after idspa
 	}
 	all = slices.DeleteFunc(all, func(o offer) bool { return idspace.Compare(o.Server.ID, after) <= 0 })
 	slices.SortFunc(all, func(a, b offer) int { return idspace.Compare(a.Server.ID, b.Server.ID) })
-	return all[:min(len(all), wire.MaxFound)]
+	return firstN(all, wire.MaxFound)
 }
 
 // advanceList records the reply m, and its servers if it is full, in the paging state. direct tells

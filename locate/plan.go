@@ -127,7 +127,7 @@ func (s *surroundings) planForList() plan {
 	case !s.trusting && s.unmediated:
 		return plan{own: s.held, defers: true}
 	case !s.trusting: // The copies may be a second old, so two roots are asked in any case.
-		return plan{own: s.held[:min(len(s.held), s.roots-2)]}
+		return plan{own: firstN(s.held, s.roots-2)}
 	case s.wide:
 		return plan{}
 	case s.holdsCurrentList():

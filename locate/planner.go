@@ -3,7 +3,6 @@ package locate
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/locate/vicinity"
 	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
@@ -17,13 +16,7 @@ const nearSalt = 0
 
 // The planner observes this node's surroundings, from which a lookup's plan follows (plan.go).
 type planner struct {
-	cfg    *Config
-	router Router
-	links  Links
-	store  *pointers.Store
-	view   *vicinity.View
-	doubts doubts
-	deaths *deaths
+	*resources
 }
 
 // observe returns the input of the plan for a lookup that has checked the local store.

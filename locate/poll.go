@@ -10,12 +10,12 @@ import (
 
 // poll sends the only query of a lookup for env.GoalPoll.
 func (ls *lookups) poll(e env.Env, a *lookup) {
-	for _, r := range a.Known[:min(len(a.Known), wire.MaxFound)] {
+	for _, r := range firstN(a.Known, wire.MaxFound) {
 		if known, ok := a.restored(r); ok {
 			a.previous = append(a.previous, known)
 		}
 	}
-	call, salt := env.Call(e.Rand().Uint64()), int(a.Turn%uint(len(a.roots)))
+	call, salt := newCall(e), int(a.Turn%uint(len(a.roots)))
 	a.near = append(a.near, call)
 	ls.queries[call] = query{lookup: a, salt: salt, known: a.previous, near: true}
 	m := &wire.Locate{Salt: uint32(salt), Fresh: true, Known: a.previous.pack(call)}

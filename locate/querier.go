@@ -19,9 +19,12 @@ type querier struct {
 	trusting bool
 }
 
+// newCall returns a random call number.
+func newCall(e env.Env) env.Call { return env.Call(e.Rand().Uint64()) }
+
 // newQuery completes m with the parameters of req, and wraps it in an envelope addressed to key.
 func (qr querier) newQuery(e env.Env, req *env.LocateRequest, call env.Call, key idspace.ID, m *wire.Locate) *wire.Routed {
-	m.Guid, m.App, m.Limit, m.Coord = req.GUID[:], req.App, uint32(qr.queryLimit(req)), qr.links.Coord()
+	m.Guid, m.App, m.Limit, m.Coord = req.GUID[:], req.App, uint32(queryLimit(req)), qr.links.Coord()
 	m.Zone, m.Local, m.Cached = strings.TrimRight(req.Zone, "/"), req.Local, req.ForMessage
 	m.Trusting = qr.trusting
 	return &wire.Routed{
@@ -35,7 +38,7 @@ func (qr querier) newQuery(e env.Env, req *env.LocateRequest, call env.Call, key
 // only by estimated RTT, so the query asks for at least as many as this node will probe. It asks
 // for one more for each server that the caller excludes, since those could otherwise fill the
 // reply.
-func (qr querier) queryLimit(req *env.LocateRequest) int {
+func queryLimit(req *env.LocateRequest) int {
 	n := req.Limit
 	if req.Goal != env.GoalFirst {
 		n = max(n, maxMeasured)

@@ -55,7 +55,7 @@ func (ls *lookups) openRootQuery(e env.Env, a *lookup, salt int) (env.Call, *wir
 	at := &a.roots[salt]
 	at.tries++
 	at.congested, at.unsure = false, false
-	call := env.Call(e.Rand().Uint64())
+	call := newCall(e)
 	if len(at.calls) == ls.cfg.Tries {
 		delete(ls.queries, at.calls[0])
 		at.calls = at.calls[1:]

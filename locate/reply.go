@@ -131,31 +131,28 @@ func (ls *lookups) closeCalls(e env.Env, at *rootState) {
 // lookup ends instead if this node is not a member, or if congestion has blocked the queries to all
 // roots. REFUSAL_UNSURE means that this node is the root but may not reply as root.
 func (ls *lookups) onLost(e env.Env, q query, r *wire.Routed, why wire.Refusal) {
-	if q.lookup.Within > 0 {
-		ls.onNearbyReply(e, q.lookup, r, nil, why)
+	a := q.lookup
+	if a.Within > 0 {
+		ls.onNearbyReply(e, a, r, nil, why)
 	}
-	if q.holder {
-		ls.endDeferral(e, q.lookup)
+	if q.holder || !q.near {
+		ls.endDeferral(e, a)
 	}
-	if q.near {
-		return
-	}
-	ls.endDeferral(e, q.lookup)
-	if q.lookup.phase == finished || len(q.lookup.found) > 0 {
+	if q.near || a.phase == finished || len(a.found) > 0 {
 		return
 	}
 	switch {
 	case why == wire.Refusal_REFUSAL_NOT_JOINED:
-		ls.end(e, q.lookup, env.NotJoined)
+		ls.end(e, a, env.NotJoined)
 	case why == wire.Refusal_REFUSAL_BUSY && !ls.router.HasRoom(e):
-		q.lookup.roots[q.salt].congested = true
-		if q.lookup.congested() && !q.lookup.site.awaited {
-			ls.end(e, q.lookup, env.Busy)
+		a.roots[q.salt].congested = true
+		if a.congested() && !a.site.awaited {
+			ls.end(e, a, env.Busy)
 		}
 	case why == wire.Refusal_REFUSAL_UNSURE:
-		at := &q.lookup.roots[q.salt]
+		at := &a.roots[q.salt]
 		at.unsure, at.isSelf = true, true
-		ls.evaluate(e, q.lookup)
+		ls.evaluate(e, a)
 	}
 }
 

@@ -16,9 +16,7 @@ func (ls *lookups) streamReplicas(e env.Env, a *lookup) {
 	}
 	a.dropWithdrawn()
 	var some []env.Replica
-	for _, r := range a.found {
-		ls.prober.fillKnownRTT(e, r)
-	}
+	ls.prober.fillKnownRTTs(e, a)
 	slices.SortFunc(a.found, compareFirstResponse)
 	a.varyFound(e)
 	for _, r := range a.found {

@@ -28,7 +28,6 @@ const (
 // that are farther away.
 type neighborSearch struct {
 	owner  *iterations
-	call   env.Call
 	lookup *iterativeLookup
 	key    *keyLookup // the only key of lookup
 
@@ -51,7 +50,6 @@ func (its *iterations) startNeighborSearch(e env.Env, m *env.Settle) {
 	s := &neighborSearch{owner: its, seeds: seeds}
 	request := its.startTask(e, s.finish)
 	request.GUID = its.cfg.Self
-	s.call = request.Call
 
 	s.lookup = its.start(iterativeConfig{
 		request: request,
@@ -80,13 +78,13 @@ func (s *neighborSearch) onResponse(e env.Env, c *contact, _ *wire.Routed, m *wi
 func (s *neighborSearch) advance(e env.Env) {
 	s.sendDetours(e)
 	s.lookup.advance(e)
-	if s.lookup.running() && s.lookup.done() {
+	if s.lookup.running() && s.key.done {
 		s.finish(e)
 	}
 }
 
 func (s *neighborSearch) finish(e env.Env) {
-	s.owner.endTask(e, s.call)
+	s.owner.endTask(e, s.lookup.request.Call)
 	s.lookup.close(e)
 }
 
@@ -122,7 +120,7 @@ func (s *neighborSearch) sendDetours(e env.Env) {
 // timed out or returned no nodes.
 func (s *neighborSearch) closestAreSuspicious() bool {
 	helpful, unhelpful := 0, 0
-	for _, id := range s.key.candidates[:min(len(s.key.candidates), wire.MaxNearest)] {
+	for _, id := range firstN(s.key.candidates, wire.MaxNearest) {
 		c := s.key.contacts[id]
 		if c == nil || id == s.owner.cfg.Self {
 			continue

@@ -61,7 +61,7 @@ func (p *prober) probeThroughOverlay(e env.Env, a *lookup, r *replica) {
 		p.endProbe(e, a, r)
 		return
 	}
-	call := env.Call(e.Rand().Uint64())
+	call := newCall(e)
 	a.probes.calls = append(a.probes.calls, call)
 	p.routed[call] = routedProbe{a, r}
 	request := &env.LocateRequest{GUID: a.GUID, App: a.App, Goal: env.GoalFirst, Limit: 1, Deadline: e.Now().Add(probeTimeout)}

@@ -46,7 +46,7 @@ func (by requester) take(e env.Env, offers []offer, limit int) []offer {
 	if by.wantsVariety && len(offers) > limit {
 		vary(e, offers, limit, by.spent, func(o offer) time.Duration { return o.rtt }, compareOfferClass)
 	}
-	return offers[:min(len(offers), limit)]
+	return firstN(offers, limit)
 }
 
 // varyFound reorders the sorted results if the caller takes only some. It gives no advantage to a

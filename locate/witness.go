@@ -46,14 +46,14 @@ func (it *iterativeLookup) widen(e env.Env, call env.Call, q *iterativeQuery, m 
 	}
 	for _, k := range it.keys {
 		isDue := k != q.keys[0] && !k.done && k.contacts[q.to] == nil && k.queries < maxQueries
-		if isDue && slices.Contains(k.candidates[:min(len(k.candidates), it.closest)], q.to) {
+		if isDue && slices.Contains(firstN(k.candidates, it.closest), q.to) {
 			k.queries++
 			q.keys = append(q.keys, k)
 		}
 	}
 	for _, k := range q.keys {
 		m.Salts |= 1 << k.salt
-		for _, id := range k.candidates[:min(len(k.candidates), omittedPerKey)] {
+		for _, id := range firstN(k.candidates, omittedPerKey) {
 			if !slices.Contains(q.omitted, id) && len(q.omitted) < wire.MaxFound {
 				q.omitted = append(q.omitted, id)
 				m.Omit = wire.AppendPrint(m.Omit, recordPrint(call, id, it.recordOf(id)))
