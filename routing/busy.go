@@ -26,7 +26,7 @@ func (r *Router) shouldShed(e env.Env, from idspace.ID, m *wire.Routed) bool {
 		return false
 	}
 	congested := r.links.UplinkDelay(e.Now()) > maxUplinkDelay
-	if !congested && r.outboxes.heldBack > 0 && m.BodyKind == wire.BodyKind_BODY_MESSAGE && len(m.Path) >= idspace.Size {
+	if !congested && r.outboxes.heldBack > 0 && isMessage(m) && len(m.Path) >= idspace.Size {
 		app := m.App()
 		congested = r.outboxes.repliesStalled(from, app, e.Now()) || r.outboxes.repliesStalled(wire.ID(m.Path[:idspace.Size]), app, e.Now())
 	}

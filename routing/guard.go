@@ -55,7 +55,7 @@ func (r *Router) checkRoot(e env.Env, m *wire.Routed) rootCheck {
 		return rootCheck{}
 	case !r.Active():
 		return rootCheck{why: wire.Refusal_REFUSAL_NOT_JOINED}
-	case wire.ID(m.Key) == r.tables.Self && !slices.Contains(wire.IDs(m.Excluded), r.tables.Self):
+	case wire.ID(m.Key) == r.tables.Self && !hasID(m.Excluded, r.tables.Self):
 		return rootCheck{}
 	case r.unsure && m.BodyKind != wire.BodyKind_BODY_SELF_PROBE:
 		return rootCheck{why: unsure}
@@ -82,8 +82,7 @@ func (r *Router) checkRoot(e env.Env, m *wire.Routed) rootCheck {
 // is behind a relay. An excluded relay may be the surrogate that the joining node avoids, and would
 // reply again. Any member can insert a node.
 func cannotRelayJoin(m *wire.Routed, relay idspace.ID) bool {
-	isExcluded := slices.Contains(wire.IDs(m.Excluded), relay)
-	return ByWayOfMembers(m) || (m.BodyKind == wire.BodyKind_BODY_JOIN && isExcluded)
+	return ByWayOfMembers(m) || (m.BodyKind == wire.BodyKind_BODY_JOIN && hasID(m.Excluded, relay))
 }
 
 // proceedAsRoot handles a request for which the local tables select this node as root. It returns

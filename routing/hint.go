@@ -66,5 +66,5 @@ func (h hopSelector) routeByHint(e env.Env, u Upcall, v inbound) (out *wire.Rout
 func (h hopSelector) mayFollow(v inbound, to idspace.ID) bool {
 	_, measured := h.links.RTT(to)
 	return measured && to != h.tables.Self && !h.links.Suspect(to) && !slices.Contains(v.missed, to) &&
-		!slices.Contains(wire.IDs(v.msg.Path), to) && !slices.Contains(wire.IDs(v.msg.Excluded), to)
+		!hasID(v.msg.Path, to) && !hasID(v.msg.Excluded, to)
 }

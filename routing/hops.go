@@ -40,10 +40,10 @@ func (h hopSelector) nextHop(m *wire.Routed, tried []idspace.ID) surrogate.Hop {
 // nextHopAround returns the next hop of m, preferring a node that is not in tried.
 func (h hopSelector) nextHopAround(m *wire.Routed, tried []idspace.ID) surrogate.Hop {
 	usual := h.nextHop(m, nil)
-	if len(tried) == 0 || usual.Rule == wire.Rule_RULE_ROOT {
+	if len(tried) == 0 || isRoot(usual) {
 		return usual
 	}
-	if hop := h.nextHop(m, tried); !hop.Wait && hop.Rule != wire.Rule_RULE_ROOT {
+	if hop := h.nextHop(m, tried); !hop.Wait && !isRoot(hop) {
 		return hop
 	}
 	return usual
@@ -64,7 +64,7 @@ func (h hopSelector) target(m *wire.Routed) idspace.ID {
 // client. It is then removed from the list, and the next one is checked. Once the list is empty,
 // the request is routed to the client's own ID, since the client may have become a member.
 func (h hopSelector) skipStaleRouters(m *wire.Routed) *wire.Routed {
-	for to := h.target(m); to != wire.ID(m.Key) && h.nextHop(m, nil).Rule == wire.Rule_RULE_ROOT; to = h.target(m) {
+	for to := h.target(m); to != wire.ID(m.Key) && isRoot(h.nextHop(m, nil)); to = h.target(m) {
 		m = m.Copy()
 		m.Routers = m.Routers[idspace.Size:]
 	}
@@ -120,3 +120,9 @@ func (h hopSelector) canRetrace(t *transit) bool {
 		return linked && !h.links.Suspect(id) && !slices.Contains(t.tried, id)
 	})
 }
+
+// isRoot reports whether the route ends at this node, instead of continuing with hop.
+func isRoot(hop surrogate.Hop) bool { return hop.Rule == wire.Rule_RULE_ROOT }
+
+// hasID reports whether id is among the concatenated IDs.
+func hasID(packed []byte, id idspace.ID) bool { return slices.Contains(wire.IDs(packed), id) }

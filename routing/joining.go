@@ -1,12 +1,10 @@
 package routing
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/neighbormap/links"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
@@ -19,10 +17,8 @@ import (
 // members, called proxies. In the second phase, it queues the requests until this node is a member,
 // so that a key never has two roots at the same time.
 type joining struct {
-	cfg    *Config
-	tables *surrogate.Tables
-	links  *links.Table
-	hops   hopSelector
+	hopSelector
+	cfg *Config
 
 	// proxies are the members that reply in place of this node, best first. The last one is the seed
 	// (the bootstrap peer).
@@ -93,15 +89,14 @@ func (j *joining) stopHolding() []heldRequest {
 
 // checkDrained posts env.Drained in the second phase, once no proxied request awaits its reply.
 func (j *joining) checkDrained(e env.Env) {
-	proxied := j.proxied
-	maps.DeleteFunc(proxied, func(_ uint64, until mono.Time) bool { return until <= e.Now() })
+	maps.DeleteFunc(j.proxied, func(_ uint64, until mono.Time) bool { return until <= e.Now() })
 	if !j.holding {
 		return
 	}
-	if len(proxied) == 0 {
+	if len(j.proxied) == 0 {
 		e.Post(&env.Drained{})
 	} else {
-		first := slices.MinFunc(slices.Collect(maps.Values(proxied)), cmp.Compare)
+		first := slices.Min(slices.Collect(maps.Values(j.proxied)))
 		e.SetTimer(env.TimerKey{Machine: env.Routing, What: timerProxied}, first.Sub(e.Now()))
 	}
 }
@@ -163,7 +158,7 @@ func (j *joining) shouldHold(v inbound) bool {
 // each other.
 func (j *joining) shouldProxy(m *wire.Routed, from idspace.ID) bool {
 	return !j.tables.Phase.Joined() && from != j.tables.Self && len(j.proxies) > 0 && m.Within() == 0 &&
-		!slices.Contains(wire.IDs(m.Excluded), j.tables.Self)
+		!hasID(m.Excluded, j.tables.Self)
 }
 
 // viaProxy returns the outgoing request and the next hop for a request that this joining node
@@ -172,11 +167,11 @@ func (j *joining) shouldProxy(m *wire.Routed, from idspace.ID) bool {
 // node excluded from routing. If m.Excluded is full, the hop is RULE_ROOT and the caller must
 // refuse m.
 func (j *joining) viaProxy(m *wire.Routed) (out *wire.Routed, hop surrogate.Hop, soon bool) {
-	hop = j.hops.nextHop(m, nil)
+	hop = j.nextHop(m, nil)
 	switch {
 	case ByWayOfMembers(m):
 		return m, j.proxy(m, nil), true
-	case hop.Rule != wire.Rule_RULE_ROOT:
+	case !isRoot(hop):
 		return m, hop, false
 	case len(m.Excluded) == wire.MaxExclude*idspace.Size:
 		return m, hop, true

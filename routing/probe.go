@@ -26,7 +26,7 @@ type probeWait struct {
 // needsLivenessProbe reports whether t is an application message addressed to a specific node and
 // the next hop may have died.
 func (r *Router) needsLivenessProbe(e env.Env, t *transit, to idspace.ID) bool {
-	if t.msg.BodyKind != wire.BodyKind_BODY_MESSAGE || t.msg.Reply || !t.msg.Exact {
+	if !isMessage(t.msg) || t.msg.Reply || !t.msg.Exact {
 		return false
 	}
 	if t.direct && e.Conn(to).State != env.Open {

@@ -15,7 +15,7 @@ import (
 // travels back along the request's path. Duplicates of the request get the same reply.
 func (r *Router) Answer(e env.Env, request *wire.Routed, body []byte, why wire.Refusal) {
 	reply := r.newReply(e, body, why)
-	if why == wire.Refusal_REFUSAL_BUSY && request.BodyKind == wire.BodyKind_BODY_MESSAGE {
+	if why == wire.Refusal_REFUSAL_BUSY && isMessage(request) {
 		reply.Limit = wire.Limit_LIMIT_PEER // see wire.Routed.HandlersBusy
 	}
 	r.completeCall(e, request, reply)
@@ -131,9 +131,12 @@ func (r *Router) onReply(e env.Env, m *wire.Routed, from idspace.ID, app string)
 	}
 }
 
+// isMessage reports whether m is an application message, or the reply to one.
+func isMessage(m *wire.Routed) bool { return m.BodyKind == wire.BodyKind_BODY_MESSAGE }
+
 // refusesMessage reports whether the reply m may make its origin try another server.
 func refusesMessage(m *wire.Routed) bool {
-	return m.BodyKind == wire.BodyKind_BODY_MESSAGE && m.Refusal != wire.Refusal_REFUSAL_NONE
+	return isMessage(m) && m.Refusal != wire.Refusal_REFUSAL_NONE
 }
 
 // sendReply forwards a reply back along its path, skipping nodes that are suspected of failure or
@@ -149,7 +152,7 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 	}
 	for len(rest) > 0 {
 		last := idspace.ID(rest[len(rest)-idspace.Size:])
-		if t.skipped == nil && t.msg.BodyKind == wire.BodyKind_BODY_MESSAGE && r.links.Suspect(last) {
+		if t.skipped == nil && isMessage(t.msg) && r.links.Suspect(last) {
 			t.skipped = rest
 		}
 		rest = rest[:len(rest)-idspace.Size]
@@ -165,9 +168,9 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 	origin := wire.ID(t.msg.Key)
 	hop := r.hops.step(origin, surrogate.Skip{Tried: t.tried})
 	switch {
-	case hop.Wait || (hop.Rule == wire.Rule_RULE_ROOT && t.skipped != nil):
+	case hop.Wait || (isRoot(hop) && t.skipped != nil):
 		r.parked.add(e, t) // The skipped node may just be slow, and the request cannot be repeated.
-	case hop.Rule == wire.Rule_RULE_ROOT:
+	case isRoot(hop):
 		drop(e, "no way back", t.from)
 	default:
 		t.msg.Path = nil
@@ -189,7 +192,7 @@ func (c *Config) deadline(e env.Env, m *wire.Routed) mono.Time {
 // maxTTL returns the cap on the lifetime of m. The reply to an application message lives as long
 // as its caller waits, because it may queue on a slow link and its request cannot be repeated.
 func (c *Config) maxTTL(m *wire.Routed) time.Duration {
-	if m.Reply && m.BodyKind != wire.BodyKind_BODY_MESSAGE {
+	if m.Reply && !isMessage(m) {
 		return c.TTL
 	}
 	return maxEnvelopeTTL

@@ -1,7 +1,6 @@
 package routing
 
 import (
-	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/protocol/env"
@@ -63,7 +62,7 @@ func (r *Router) OnRouted(e env.Env, from idspace.ID, m *wire.Routed) {
 	if busy {
 		return
 	}
-	if m.Reply && m.BodyKind == wire.BodyKind_BODY_MESSAGE && r.links.Barred.HasAny(from, m.Trail) {
+	if m.Reply && isMessage(m) && r.links.Barred.HasAny(from, m.Trail) {
 		drop(e, "reply from a node that is not admitted", from)
 		return
 	}
@@ -85,7 +84,7 @@ func (r *Router) OnRouted(e env.Env, from idspace.ID, m *wire.Routed) {
 	case r.arrived.find(key) == nil:
 		r.arrived.add(key, e.Now())
 		r.decide(e, inbound{msg: m, from: from})
-	case !r.Active() && ByWayOfMembers(m) && slices.Contains(wire.IDs(m.Path), r.tables.Self):
+	case !r.Active() && ByWayOfMembers(m) && hasID(m.Path, r.tables.Self):
 		r.refuse(e, m, from, wire.Refusal_REFUSAL_NOT_JOINED) // the join request has looped back
 	}
 }
@@ -154,14 +153,14 @@ func (r *Router) decide(e env.Env, v inbound) {
 		return
 	}
 	p := r.chooseHop(e, u, v)
-	if p.hop.Rule == wire.Rule_RULE_ROOT && !r.proceedAsRoot(e, &p) {
+	if isRoot(p.hop) && !r.proceedAsRoot(e, &p) {
 		return
 	}
 	p.note = r.hops.newHopNote(p.msg, p.hop)
 	switch {
 	case r.runUpcall(e, u, &p):
 		r.recordConsumed(e, &p)
-	case p.hop.Rule == wire.Rule_RULE_ROOT:
+	case isRoot(p.hop):
 		r.refuse(e, p.msg, p.from, wire.Refusal_REFUSAL_NO_ROUTE)
 	case p.msg.HopsLeft == 0 || len(p.msg.Path) == wire.MaxHops*idspace.Size:
 		drop(e, "hop limit", p.from)
@@ -195,7 +194,7 @@ func (r *Router) runUpcall(e env.Env, u Upcall, p *decision) bool {
 	var body []byte
 	r.upcallNote = p.note
 	verdict := u.OnHop(e, p.out, At{
-		Root: p.hop.Rule == wire.Rule_RULE_ROOT, Soon: p.soon, Next: p.hop, From: p.from, Note: p.note, Body: &body,
+		Root: isRoot(p.hop), Soon: p.soon, Next: p.hop, From: p.from, Note: p.note, Body: &body,
 	})
 	r.upcallNote = nil
 	if body != nil {
@@ -209,7 +208,7 @@ func (r *Router) runUpcall(e env.Env, u Upcall, p *decision) bool {
 // request are not passed to the upcall.
 func (r *Router) recordConsumed(e env.Env, p *decision) {
 	rule := wire.Rule_RULE_POINTER
-	if p.hop.Rule == wire.Rule_RULE_ROOT {
+	if isRoot(p.hop) {
 		rule = wire.Rule_RULE_ROOT
 	}
 	c := r.calls.add(p.msg.Call, e.Now())
@@ -232,7 +231,6 @@ func (r *Router) refuse(e env.Env, m *wire.Routed, from idspace.ID, why wire.Ref
 		}
 		return
 	}
-	r.calls.add(m.Call, e.Now())
 	r.completeCall(e, m, r.newReply(e, nil, why))
 }
 

@@ -78,7 +78,7 @@ func (r *Router) OnDown(d *env.Down) {
 	}
 	for _, tx := range r.unacked.sentTo(d.Peer) {
 		t := r.unacked.byTx[tx]
-		t.crossedLeave = t.msg.BodyKind == wire.BodyKind_BODY_MESSAGE && !t.msg.Reply
+		t.crossedLeave = isMessage(t.msg) && !t.msg.Reply
 	}
 }
 
@@ -91,7 +91,7 @@ func (r *Router) OnUnreachable(e env.Env, u *env.Unreachable) {
 	r.rerouteHeldBack(e, u.Peer)
 	defer r.sendHeldBack(e, u.Peer)
 	for _, tx := range r.unacked.sentTo(u.Peer) {
-		if t := r.unacked.byTx[tx]; t.msg.BodyKind == wire.BodyKind_BODY_MESSAGE && !t.sent.Before(u.Since) {
+		if t := r.unacked.byTx[tx]; isMessage(t.msg) && !t.sent.Before(u.Since) {
 			r.unacked.remove(e, tx)
 			t.tried = append(t.tried, t.to)
 			t.msg = t.msg.Copy()

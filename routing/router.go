@@ -55,7 +55,7 @@ func New(cfg Config, tables *surrogate.Tables, table *links.Table) *Router {
 		cfg: cfg, tables: tables, links: table,
 
 		hops:     hops,
-		joining:  joining{cfg: &cfg, tables: tables, links: table, hops: hops, proxied: make(map[uint64]mono.Time)},
+		joining:  joining{hopSelector: hops, cfg: &cfg, proxied: make(map[uint64]mono.Time)},
 		pacer:    newPacer(table),
 		outboxes: outboxes,
 		charges:  charged,

@@ -92,8 +92,7 @@ func (r *Router) send(e env.Env, t *transit, hop surrogate.Hop) {
 
 // transmit sends an envelope as soon as flow control allows.
 func (r *Router) transmit(e env.Env, t *transit, hop surrogate.Hop) {
-	a := r.outboxes.admit(t, hop, e.Now())
-	switch a {
+	switch r.outboxes.admit(t, hop, e.Now()) {
 	case admitted:
 		r.transmitNow(e, t, hop)
 	case rejected:
@@ -149,7 +148,7 @@ func (r *Router) emitForwarded(e env.Env, out *wire.Routed, hop surrogate.Hop) {
 // acknowledged.
 func (r *Router) needsNoAck(e env.Env, m *wire.Routed, to idspace.ID) bool {
 	at, ok := r.links.Heard(to)
-	return ok && !r.cfg.Lossy && m.BodyKind != wire.BodyKind_BODY_MESSAGE && e.Now().Sub(at) < time.Second
+	return ok && !r.cfg.Lossy && !isMessage(m) && e.Now().Sub(at) < time.Second
 }
 
 // millisecondsTo returns the time from now to then in milliseconds. The result is at least 1,
@@ -222,13 +221,13 @@ func (r *Router) reroute(e env.Env, t *transit) {
 // become the root in the meantime, or if the upcall has not seen the request yet.
 func (r *Router) sendRequest(e env.Env, t *transit) {
 	hop := r.hops.nextHop(t.msg, t.tried)
-	if hop.Rule == wire.Rule_RULE_ROOT && !r.Active() && slices.Contains(wire.IDs(t.msg.Excluded), r.tables.Self) {
+	if isRoot(hop) && !r.Active() && hasID(t.msg.Excluded, r.tables.Self) {
 		hop = r.joining.proxy(t.msg, t.tried)
 	}
 	switch {
 	case hop.Wait:
 		r.parked.add(e, t)
-	case hop.Rule == wire.Rule_RULE_ROOT || t.needsUpcall:
+	case isRoot(hop) || t.needsUpcall:
 		r.decideAgain(e, t)
 	default:
 		r.send(e, t, hop)

@@ -6,7 +6,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/mono"
-	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // unackedSet is the part that holds the envelopes that await an acknowledgement. They count against
@@ -33,7 +32,7 @@ func (u *unackedSet) add(t *transit, to idspace.ID, now mono.Time) {
 	t.to = to
 	t.sent = now
 	u.byTx[t.msg.Tx] = t
-	if t.msg.BodyKind == wire.BodyKind_BODY_MESSAGE && !t.msg.Reply {
+	if isMessage(t.msg) && !t.msg.Reply {
 		u.messages[sentCall{t.msg.Call, to}] = t
 	}
 	u.charges.add(t.owner, 1)

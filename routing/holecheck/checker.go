@@ -131,6 +131,11 @@ func (q *check) probesOnly(id idspace.ID) bool {
 	return q.state == probing && len(q.live) == 0 && slices.Equal(q.pending, []idspace.ID{id})
 }
 
+// awaits reports whether the check waits for the reply of the given witness.
+func (q *check) awaits(witness idspace.ID) bool {
+	return q.state == querying && q.witnesses[len(q.witnesses)-1] == witness
+}
+
 // find returns the check for hole h, or nil if there is none.
 func (a *Checker) find(h surrogate.Hole) *check {
 	for _, q := range a.checks {
@@ -237,7 +242,7 @@ func (a *Checker) OnChanged(e env.Env, c *env.Changed) {
 		a.invalidate(e, id)
 		for _, q := range a.checks {
 			switch {
-			case q.state == querying && q.witnesses[len(q.witnesses)-1] == id:
+			case q.awaits(id):
 				e.StopTimer(q.timer())
 				a.query(e, q)
 			case q.state == relayed && q.via == id:

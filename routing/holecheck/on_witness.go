@@ -54,8 +54,8 @@ func (a *Checker) OnWitnessReply(e env.Env, from idspace.ID, m *wire.WitnessRepl
 		sendBack(e, m)
 		return
 	}
-	at := slices.IndexFunc(a.checks, func(q *check) bool { return q.state == querying && q.call == m.Call })
-	if at < 0 || a.checks[at].witnesses[len(a.checks[at].witnesses)-1] != from {
+	at := slices.IndexFunc(a.checks, func(q *check) bool { return q.call == m.Call && q.awaits(from) })
+	if at < 0 {
 		return // the check has already finished or moved to another witness
 	}
 	q := a.checks[at]
