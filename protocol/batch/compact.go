@@ -125,9 +125,14 @@ func (l list) compact(key keyFunc, salt int, shared *sharedGUIDs) *CompactList {
 			r.cached = append(r.cached, subtreeRoot{s, int32(right), l[right].node})
 		}
 	})
+	r.sortCached()
+	return r
+}
+
+// sortCached brings the cached hashes into their final order.
+func (r *CompactList) sortCached() {
 	slices.SortFunc(r.cached, func(a, b subtreeRoot) int { return a.compare(b.span) })
 	r.cached = slices.Clone(r.cached) // release the spare capacity
-	return r
 }
 
 // Len returns the number of items, counting both objects and subtree hashes.

@@ -19,6 +19,12 @@ func BuildWhole(space idspace.Space, guids []idspace.ID) (*CompactList, error) {
 	return buildWhole(salted(space, 1), 0, wire.PackIDs(guids))
 }
 
+// startWhole returns a whole list of n objects, whose data still lacks the GUIDs and the joints.
+func startWhole(key keyFunc, salt, n int) *CompactList {
+	head := newPacker(make([]byte, 0, 2+kindBytes(n)+n*(1+idspace.Size)), n)
+	return &CompactList{data: head.data, key: key, items: int32(n), kinds: uint8(head.kinds), salt: uint8(salt)}
+}
+
 // Root returns the root hash of the list's trie.
 func (r *CompactList) Root() [idspace.Size]byte { return r.hash(span{0, r.items}) }
 
@@ -61,8 +67,8 @@ func RestoreWhole(space idspace.Space, b []byte) (*CompactList, error) {
 	if threshold != minCachedItems {
 		return BuildWhole(space, wire.IDs(b[:n*idspace.Size]))
 	}
-	head := newPacker(make([]byte, 0, 2+kindBytes(n)+size), n)
-	r := &CompactList{data: append(head.data, b[:size]...), key: salted(space, 1), items: int32(n), kinds: uint8(head.kinds)}
+	r := startWhole(salted(space, 1), 0, n)
+	r.data = append(r.data, b[:size]...)
 	r.cached = make([]subtreeRoot, (len(b)-size)/persistedRootSize)
 	for i := range r.cached {
 		t := b[size+i*persistedRootSize:]

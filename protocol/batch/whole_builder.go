@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
@@ -62,9 +61,7 @@ type wholeBuilder struct {
 
 func newWholeBuilder(key keyFunc, salt int, guids []byte) wholeBuilder {
 	n := len(guids) / idspace.Size
-	head := newPacker(make([]byte, 0, 2+kindBytes(n)+n*(1+idspace.Size)), n)
-	r := &CompactList{data: head.data, key: key, items: int32(n), kinds: uint8(head.kinds), salt: uint8(salt)}
-	return wholeBuilder{list: r, guids: guids, keys: make([]idspace.ID, 0, n)}
+	return wholeBuilder{list: startWhole(key, salt, n), guids: guids, keys: make([]idspace.ID, 0, n)}
 }
 
 func (b *wholeBuilder) step(n int) (more bool) {
@@ -122,8 +119,6 @@ func (b *wholeBuilder) finish() (*CompactList, error) {
 	if b.err != nil {
 		return nil, b.err
 	}
-	r := b.list
-	slices.SortFunc(r.cached, func(a, b subtreeRoot) int { return a.compare(b.span) })
-	r.cached = slices.Clone(r.cached) // release the spare capacity
-	return r, nil
+	b.list.sortCached()
+	return b.list, nil
 }

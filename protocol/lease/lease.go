@@ -128,14 +128,12 @@ func (s *Seen) Accept(anchor Token, i uint32, t Token, now mono.Time, maxHashes 
 		return 0, false
 	case i >= from.index:
 		ok = follows(t, i-from.index, from.token)
+		from.index, from.token = i, t
 	default:
 		ok = follows(from.token, from.index-i, t)
 	}
 	if !ok {
 		return 0, false
-	}
-	if i >= from.index {
-		from.index, from.token = i, t
 	}
 	from.start = min(from.start, now-mono.Time(i)*mono.Time(Period))
 	*s = from
