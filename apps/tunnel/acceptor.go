@@ -35,7 +35,8 @@ type acceptor struct {
 
 // newAcceptor returns an acceptor for l. The caller sets tunnels and serve, and calls accept.
 func (f *Forwarder) newAcceptor(ctx context.Context, l net.Listener, report func(Event)) *acceptor {
-	a := &acceptor{f: f, addr: addrPortOf(l.Addr()), report: report, failures: rate.Sometimes{Interval: failureReportInterval}}
+	a := &acceptor{f: f, addr: addrPortOf(l.Addr()), report: report}
+	a.failures.Interval = failureReportInterval
 	a.denials.Interval = failureReportInterval
 	a.ctx, a.cancel = job.WithCancelOf(ctx, f.running.Context())
 	return a

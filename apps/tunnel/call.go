@@ -101,7 +101,7 @@ func (c *call) end() {
 func (c *call) dial(ctx context.Context) *backendConn {
 	conn, err := c.backend.connect(ctx, c.caller)
 	if err == nil {
-		c.accepted()
+		c.report(func(p *backendPicker) { p.Report(&c.backend.State, time.Now(), replicas.Success) })
 		return &backendConn{Duplex: conn.(socket.Duplex), call: c}
 	}
 	if ctx.Err() != context.Canceled {
@@ -134,10 +134,6 @@ func (b *backend) connect(ctx context.Context, caller net.Conn) (net.Conn, error
 		return sendHeader(c, proxyHeader(source, addrPortOf(c.RemoteAddr()), remoteOf(caller).Peer))
 	}
 	return c, nil
-}
-
-func (c *call) accepted() {
-	c.report(func(p *backendPicker) { p.Report(&c.backend.State, time.Now(), replicas.Success) })
 }
 
 func (c *call) refused() {

@@ -118,7 +118,7 @@ func (p *port) run() {
 			p.report(warningf("the overlay is open, so anyone who joins it can pose as %s; pin the replicas' peer IDs (see tapestry connect --help)", p.name))
 		}
 		d := p.f.dialers.acquire(r.ConnectSpec)
-		p.f.watchReplicas(r, d.Dialer, p.report)
+		p.watchReplicas(r, d.Dialer)
 		<-r.ctx.Done()
 		d.release()
 	}
@@ -195,17 +195,17 @@ func (f *Forwarder) Pipe(ctx context.Context, spec ConnectSpec, open func() (net
 }
 
 // watchReplicas reports the number of available replicas, and maintains the metric of all.
-func (f *Forwarder) watchReplicas(r *route, d *service.Dialer, report func(Event)) {
-	ctx, name := r.ctx, r.Name
-	f.metrics.replicas.WithLabelValues(name, string(service.Active)) // An alert needs the zero.
+func (p *port) watchReplicas(r *route, d *service.Dialer) {
+	ctx, name, gauge := r.ctx, r.Name, p.f.metrics.replicas
+	gauge.WithLabelValues(name, string(service.Active)) // An alert needs the zero.
 	var previous []service.Replica
 	count := func(replicas []service.Replica, sign float64) {
 		for _, r := range replicas {
-			f.metrics.replicas.WithLabelValues(name, string(r.State)).Add(sign)
+			gauge.WithLabelValues(name, string(r.State)).Add(sign)
 		}
 	}
 	defer func() { count(previous, -1) }()
-	_ = f.node.WaitReady(ctx) // Until then, the lack of replicas is not worth a warning.
+	_ = p.f.node.WaitReady(ctx) // Until then, the lack of replicas is not worth a warning.
 	reported := -1
 	for replicas := range d.Watch(ctx, name) { // An error comes with no replicas.
 		count(previous, -1)
@@ -220,7 +220,7 @@ func (f *Forwarder) watchReplicas(r *route, d *service.Dialer, report func(Event
 		if available != reported && !Connecting(replicas) {
 			reported = available
 			r.unserved.Store(available == 0)
-			report(Event{Text: fmt.Sprintf("%s: replicas available: %d", name, available), Warning: available == 0, Lasting: available == 0})
+			p.report(Event{Text: fmt.Sprintf("%s: replicas available: %d", name, available), Warning: available == 0, Lasting: available == 0})
 		}
 	}
 }

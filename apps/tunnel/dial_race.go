@@ -68,7 +68,9 @@ func reportSlow(calls []*call) {
 	for _, c := range calls {
 		c.refused()
 		c.failed() // Each attempt delays a caller, so it counts as a failure.
-		c.backend.dialAbandoned()
+		if c.backend.config.Load().Check == checkPassive {
+			c.backend.checkNow.Notify() // The dial was too slow to show whether the backend is up.
+		}
 		if time.Since(c.began) >= slowDialDelay {
 			c.report(func(*backendPicker) { c.backend.lastSlow = time.Now() })
 		}

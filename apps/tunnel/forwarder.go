@@ -30,7 +30,7 @@ type Forwarder struct {
 	drainTimeout time.Duration
 	running      *job.Group
 	dialers      dialerCache
-	guarded      sync.Map                                                    // the keys are of type *guardedConn
+	guarded      sync.Map                                                    // the checks of tunnels.guard, by their address
 	dial         func(ctx context.Context, address string) (net.Conn, error) // dialBackend, except in tests
 
 	mu       sync.Mutex

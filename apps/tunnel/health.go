@@ -102,13 +102,6 @@ func (b *backend) dialFailed(err error) {
 	b.checkNow.Notify()
 }
 
-// dialAbandoned probes a backend without a check, whose dial was too slow to show whether it is up.
-func (b *backend) dialAbandoned() {
-	if b.config.Load().Check == checkPassive {
-		b.checkNow.Notify()
-	}
-}
-
 // checkListeners probes the backends whose listener has left the kernel's socket table. Absence
 // alone proves nothing: a port may be redirected, for example into a container.
 func (f *Forwarder) checkListeners() {
@@ -147,7 +140,10 @@ func (b *backend) check(cfg *backendConfig) (socket netip.AddrPort, err error) {
 	ctx, cancel := context.WithTimeout(b.ctx, cfg.CheckTimeout)
 	defer cancel()
 	if cfg.checkURL() != nil {
-		return socket, b.checkHTTP(ctx, cfg)
+		return socket, httpcheck.Check{
+			URL: cfg.Check, Timeout: cfg.CheckTimeout, Failure: http.StatusBadRequest, Roots: cfg.roots,
+			Dial: func(ctx context.Context, address string) (net.Conn, error) { return b.dialForCheck(ctx, cfg, address) },
+		}.Run(ctx)
 	}
 	c, err := b.dialForCheck(ctx, cfg, b.address)
 	if err != nil {
@@ -168,11 +164,4 @@ func (b *backend) dialForCheck(ctx context.Context, cfg *backendConfig, address 
 		return sendHeader(c, []byte(localHeader))
 	}
 	return c, err
-}
-
-func (b *backend) checkHTTP(ctx context.Context, cfg *backendConfig) error {
-	return httpcheck.Check{
-		URL: cfg.Check, Timeout: cfg.CheckTimeout, Failure: http.StatusBadRequest, Roots: cfg.roots,
-		Dial: func(ctx context.Context, address string) (net.Conn, error) { return b.dialForCheck(ctx, cfg, address) },
-	}.Run(ctx)
 }

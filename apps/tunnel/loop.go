@@ -119,12 +119,8 @@ func reaches(dialed, listener netip.AddrPort) bool {
 	case netip.IPv6Unspecified():
 		to = netip.IPv6Loopback()
 	}
-	return to.IsValid() && dialed.Port() == listener.Port() && covers(listener.Addr(), to)
-}
-
-// covers reports whether a listener that is bound to the address bound also listens at ip.
-func covers(bound, ip netip.Addr) bool {
-	return ip == bound || (bound.IsUnspecified() && isLocal(ip))
+	bound := listener.Addr()
+	return to.IsValid() && dialed.Port() == listener.Port() && (to == bound || (bound.IsUnspecified() && isLocal(to)))
 }
 
 var loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})

@@ -2,7 +2,6 @@ package tunnel
 
 import (
 	"context"
-	"iter"
 	"slices"
 	"strings"
 
@@ -20,16 +19,16 @@ func (f *Forwarder) Replicas(ctx context.Context, name string) ([]service.Replic
 	d := f.dialers.acquire(spec)
 	defer d.release()
 	if !spec.hasPins() && spec.LocalOnly == "" {
-		return settled(ctx, d.Watch(ctx, name))
+		return d.settled(ctx, name)
 	}
 	unrestricted := f.dialers.acquire(ConnectSpec{Name: spec.Name})
 	defer unrestricted.release()
 	others := make(chan []service.Replica, 1)
 	go func() {
-		all, _ := settled(ctx, unrestricted.Watch(ctx, name)) // The other watch reports errors.
+		all, _ := unrestricted.settled(ctx, name) // The other watch reports errors.
 		others <- all
 	}()
-	used, err := settled(ctx, d.Watch(ctx, name))
+	used, err := d.settled(ctx, name)
 	for _, r := range <-others {
 		if !slices.ContainsFunc(used, func(u service.Replica) bool { return u.Addr == r.Addr }) && !spec.admits(r) {
 			r.State, r.Reason = Excluded, "by the option peer or local-only"
@@ -57,9 +56,9 @@ func (f *Forwarder) specOf(name string) ConnectSpec {
 }
 
 // settled returns the first view of a watch in which no replica is connecting, or else the last.
-func settled(ctx context.Context, watch iter.Seq2[[]service.Replica, error]) (replicas []service.Replica, err error) {
+func (d *cachedDialer) settled(ctx context.Context, name string) (replicas []service.Replica, err error) {
 	yielded := false
-	for replicas, err = range watch {
+	for replicas, err = range d.Watch(ctx, name) {
 		yielded = true
 		if !Connecting(replicas) {
 			break

@@ -116,14 +116,11 @@ func (s ExposeSpec) Validate() error {
 // checkURL returns the URL of the health check, or nil.
 func (s ExposeSpec) checkURL() *url.URL {
 	u, err := url.Parse(s.Check)
-	if err != nil || !isHTTP(u) {
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
 		return nil
 	}
 	return u
 }
-
-// isHTTP reports whether u is an HTTP or HTTPS URL with a host.
-func isHTTP(u *url.URL) bool { return u.Host != "" && (u.Scheme == "http" || u.Scheme == "https") }
 
 // allowed returns the node IDs of the callers, or nil if every member may call.
 func (s ExposeSpec) allowed() (map[tapestry.ID]bool, error) {

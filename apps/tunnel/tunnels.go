@@ -20,13 +20,6 @@ type tunnels struct {
 	guarded *sync.Map // Forwarder.guarded
 }
 
-// A guardedConn is a connection that is canceled if it is no longer permitted.
-type guardedConn struct {
-	remote  service.Addr
-	permits func(remote service.Addr) bool
-	cancel  context.CancelFunc
-}
-
 func (f *Forwarder) newTunnels(name, role string, permits func(service.Addr) bool) *tunnels {
 	return &tunnels{meter: f.metrics.meter(name, role), group: job.NewGroup(), permits: permits, guarded: &f.guarded}
 }
@@ -62,20 +55,21 @@ func (t *tunnels) forward(ctx context.Context, local, overlay net.Conn) {
 
 // guard calls cancel if the connection is or becomes forbidden before stop is called.
 func (t *tunnels) guard(overlay net.Conn, cancel context.CancelFunc) (stop func()) {
-	c := &guardedConn{remoteOf(overlay), t.permits, cancel}
-	t.guarded.Store(c, nil)
-	if !t.permits(c.remote) {
-		cancel()
+	remote := remoteOf(overlay)
+	check := func() {
+		if !t.permits(remote) {
+			cancel()
+		}
 	}
-	return func() { t.guarded.Delete(c) }
+	t.guarded.Store(&check, check)
+	check()
+	return func() { t.guarded.Delete(&check) }
 }
 
 // recheck resets the connections that changed settings forbid. f.mu must not be held.
 func (f *Forwarder) recheck() {
-	for key := range f.guarded.Range {
-		if c := key.(*guardedConn); !c.permits(c.remote) {
-			c.cancel()
-		}
+	for _, check := range f.guarded.Range {
+		check.(func())()
 	}
 }
 
