@@ -13,7 +13,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/base/job"
 	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint"
 	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/mux"
 	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
@@ -123,17 +122,9 @@ func Listen(ctx context.Context, node *tapestry.Node, name string, opts ...Liste
 		l.stop()
 		return nil, opError("listen", Addr{Service: name}, stack.PublicError(node, err))
 	}
-	go l.followNode(e.Jobs)
+	unlink := context.AfterFunc(e.Jobs.Context(), func() { l.Close() }) // It closes with its node.
+	context.AfterFunc(l.ctx, func() { unlink() })
 	return l, nil
-}
-
-// followNode closes the listener along with its node.
-func (l *Listener) followNode(jobs *job.Group) {
-	select {
-	case <-jobs.Done():
-		l.Close()
-	case <-l.ctx.Done():
-	}
 }
 
 // Addr returns the listener's [Addr].

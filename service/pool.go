@@ -13,10 +13,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/locate/replicas"
 )
 
-const (
-	// poolIdleTimeout is the minimum time for which a pool without users is kept.
-	poolIdleTimeout = 2 * time.Minute
-)
+// poolIdleTimeout is the minimum time for which a pool without users is kept.
+const poolIdleTimeout = 2 * time.Minute
 
 // A pool tracks the replicas of one service for one dialer.
 type pool struct {

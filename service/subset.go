@@ -74,8 +74,10 @@ func (p *pool) score(id peer.ID) uint64 {
 
 // find returns the replica with the given ID, or nil.
 func (p *pool) find(id peer.ID) *replica {
-	if i := slices.IndexFunc(p.picker.Replicas, func(r *replica) bool { return r.id == id }); i >= 0 {
-		return p.picker.Replicas[i]
+	for _, r := range p.picker.Replicas {
+		if r.id == id {
+			return r
+		}
 	}
 	return nil
 }

@@ -101,7 +101,10 @@ func (c call) roundTrip(req *http.Request, body *requestBody) (*http.Response, e
 	ctx = context.WithValue(ctx, openModeKey{}, c.mode)
 	end := sync.OnceFunc(func() { cancel(nil); c.end() })
 	unread := func() bool { return false }
-	if !isIdempotent(req) {
+	stop := func() bool { return true }
+	if isIdempotent(req) {
+		stop = c.link.onAbandon(cancel)
+	} else {
 		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
 			if conn, ok := info.Conn.(*mux.Conn); ok {
 				unread = conn.Mark()
@@ -111,10 +114,6 @@ func (c call) roundTrip(req *http.Request, body *requestBody) (*http.Response, e
 	attempt := req.WithContext(ctx)
 	if hasBody(req) {
 		attempt.Body, body.sent = body, true
-	}
-	stop := func() bool { return true }
-	if isIdempotent(req) {
-		stop = c.link.onAbandon(cancel)
 	}
 	deadline, _ := ctx.Deadline()
 	endWait := c.await(deadline)

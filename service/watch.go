@@ -7,8 +7,6 @@ import (
 	"net"
 	"slices"
 	"time"
-
-	"github.com/tapestry-dolr/tapestry/locate/replicas"
 )
 
 // A Replica describes a listener as a [Dialer] sees it.
@@ -111,13 +109,6 @@ func (p *pool) view() (view, <-chan struct{}) {
 	return v, p.changed.Next()
 }
 
-// avoidedTexts explains the reasons of package replicas.
-var avoidedTexts = map[replicas.Reason]string{
-	replicas.Failing:    "its calls fail or time out",
-	replicas.Backlogged: "calls pile up there",
-	replicas.Declining:  "it has refused a call",
-}
-
 // reason returns the Reason for the replica's state s.
 func (r *replica) reason(s State) string {
 	switch {
@@ -126,11 +117,11 @@ func (r *replica) reason(s State) string {
 	case s == Unreachable:
 		return "it does not respond"
 	case s == Failing && r.IsBackingOff(time.Now()):
-		return avoidedTexts[replicas.Declining]
+		return "it has refused a call"
 	case s == Failing:
-		return avoidedTexts[replicas.Failing]
+		return "its calls fail or time out"
 	case s == Standby && r.IsBacklogged():
-		return avoidedTexts[replicas.Backlogged]
+		return "calls pile up there"
 	}
 	return ""
 }
