@@ -49,16 +49,12 @@ type outbound struct {
 // channels to a node share one session.
 func (e *Endpoint) Connect(ctx context.Context, replica peer.AddrInfo, target mux.Target) (*mux.Channel, error) {
 	ch, err := e.channel(ctx, replica, target)
-	if err == nil {
-		err = awaitReady(ctx, ch)
+	if err != nil {
+		return nil, err
 	}
-	return ch, err
-}
-
-func awaitReady(ctx context.Context, ch *mux.Channel) error {
 	for {
 		if status, err := ch.Status(); status.Ready || err != nil {
-			return err
+			return ch, err
 		}
 		select {
 		case <-ch.Changed:
@@ -113,7 +109,7 @@ func (o *outbound) retire() {
 	}
 }
 
-// start opens the session, and returns its first channel.
+// start opens the session, serves it in the background, and returns its first channel.
 func (o *outbound) start(ctx context.Context, target mux.Target) (*mux.Channel, error) {
 	defer close(o.started)
 	t, err := o.firstPath(ctx)
@@ -122,11 +118,27 @@ func (o *outbound) start(ctx context.Context, target mux.Target) (*mux.Channel, 
 		o.retire()
 		return nil, err
 	}
-	cfg := mux.Config{Budget: o.endpoint.clientBudget}
-	if o.peer != o.endpoint.Self {
+	e := o.endpoint
+	cfg := mux.Config{Budget: e.clientBudget}
+	if o.peer != e.Self {
 		cfg.Dialer = o
 	}
-	return o.run(mux.New(t, cfg), target), nil
+	o.session = mux.New(t, cfg)
+	ch := o.session.Channel(target)
+	e.mu.Lock()
+	e.outbound[o.id] = o
+	e.mu.Unlock()
+	serve := func() {
+		_ = o.session.Run(e.Jobs.Context()) // The session's channels report the error.
+		o.retire()
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		delete(e.outbound, o.id)
+	}
+	if !e.Jobs.Go(serve) {
+		serve()
+	}
+	return ch, nil
 }
 
 func (o *outbound) firstPath(ctx context.Context) (mux.Transport, error) {
@@ -138,33 +150,12 @@ func (o *outbound) firstPath(ctx context.Context) (mux.Transport, error) {
 		}
 		return mux.Transport{ReadWriteCloser: client}, nil
 	}
-	s, err := e.openStream(ctx, o.addrs(), sessionApp, o.id)
+	s, err := e.openStream(ctx, o.addrs(), o.id)
 	if err != nil {
 		return mux.Transport{}, err
 	}
 	_, _ = s.Write([]byte{byte(purposeStart)}) // The path notices a failure, with the peer's reason.
 	return e.transportOf(s, func() {}), nil
-}
-
-// run serves s in the background, and returns its first channel.
-func (o *outbound) run(s *mux.Session, target mux.Target) *mux.Channel {
-	e := o.endpoint
-	o.session = s
-	ch := s.Channel(target)
-	e.mu.Lock()
-	e.outbound[o.id] = o
-	e.mu.Unlock()
-	serve := func() {
-		_ = s.Run(e.Jobs.Context()) // The session's channels report the error.
-		o.retire()
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		delete(e.outbound, o.id)
-	}
-	if !e.Jobs.Go(serve) {
-		serve()
-	}
-	return ch
 }
 
 // CloseDeadConns prepares a new session with a replica whose previous one became unresponsive.

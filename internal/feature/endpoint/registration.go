@@ -95,7 +95,7 @@ func (e *Endpoint) Names() (names []string) {
 	e.servicesMu.Lock()
 	defer e.servicesMu.Unlock()
 	for _, r := range e.services {
-		if r.listening() {
+		if r.ctx.Err() == nil {
 			names = append(names, r.name)
 		}
 	}
@@ -103,17 +103,12 @@ func (e *Endpoint) Names() (names []string) {
 	return names
 }
 
-// registration returns the entry for a service, or nil.
-func (e *Endpoint) registration(guid idspace.ID) *Registration {
+// lookup returns a service as one client sees it, if this node listens on it.
+func (e *Endpoint) lookup(guid idspace.ID, client peer.ID) (mux.Service, bool) {
 	e.servicesMu.Lock()
-	defer e.servicesMu.Unlock()
-	return e.services[guid]
-}
-
-func (r *Registration) listening() bool { return r != nil && r.ctx.Err() == nil }
-
-func (r *Registration) service(client peer.ID) (mux.Service, bool) {
-	if !r.listening() {
+	r := e.services[guid]
+	e.servicesMu.Unlock()
+	if r == nil || r.ctx.Err() != nil {
 		return mux.Service{}, false
 	}
 	return r.handler(client), true

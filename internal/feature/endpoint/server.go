@@ -62,7 +62,7 @@ func replyAndLinger(s network.Stream, reply byte) {
 func (e *Endpoint) startInbound(client peer.ID, id idspace.ID, t mux.Transport, awaitLoss func(context.Context) error) bool {
 	s := mux.New(t, mux.Config{
 		Budget: e.serverBudget, AwaitLoss: awaitLoss,
-		Lookup: func(guid idspace.ID) (mux.Service, bool) { return e.registration(guid).service(client) },
+		Lookup: func(guid idspace.ID) (mux.Service, bool) { return e.lookup(guid, client) },
 	})
 	e.mu.Lock()
 	defer e.mu.Unlock()

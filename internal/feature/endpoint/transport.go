@@ -147,12 +147,12 @@ func (e *Endpoint) relocate(ctx context.Context, p peer.ID) peer.AddrInfo {
 }
 
 // openStream opens a session stream to a peer. Without addresses, it looks the peer up.
-func (e *Endpoint) openStream(ctx context.Context, to peer.AddrInfo, app string, guid idspace.ID) (_ network.Stream, err error) {
+func (e *Endpoint) openStream(ctx context.Context, to peer.AddrInfo, id idspace.ID) (_ network.Stream, err error) {
 	if _, record := e.node.P2P.PeerInfo(overlay.IDOf(to.ID)); record == nil && len(to.Addrs) == 0 {
 		to, err = e.peers.Find(ctx, to.ID)
 		if err != nil {
 			return nil, err
 		}
 	}
-	return e.node.P2P.StreamDialer.OpenSession(ctx, to, app, guid)
+	return e.node.P2P.StreamDialer.OpenSession(ctx, to, sessionApp, id)
 }

@@ -43,10 +43,6 @@ type probe struct {
 	pingedAt time.Time // zero if no ping is outstanding
 }
 
-func newProbe() probe {
-	return probe{sent: job.NewSignal(), pong: job.NewSignal(), probeNow: job.NewSignal()}
-}
-
 // watchServer pings the server until the path ends.
 func (p *path) watchServer() error {
 	for probed := false; ; probed = p.awaitPingDue() {

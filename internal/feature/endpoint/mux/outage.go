@@ -123,17 +123,13 @@ func (s *Session) resumeOnce(outage context.Context) {
 		s.during(outage, func() { s.abort(err) })
 		return
 	}
-	s.adopt(t, func(p *path) bool {
-		if outage.Err() != nil {
-			return false
-		}
+	s.adopt(outage, t, func(p *path) {
 		s.resumedAt = time.Now()
 		if s.main != nil {
 			s.replaced++
 			s.backOff(s.main.Kind)
 		}
 		s.promote(p)
-		return true
 	})
 }
 

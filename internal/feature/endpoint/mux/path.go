@@ -71,7 +71,7 @@ type path struct {
 }
 
 func (s *Session) newPath(t Transport) *path {
-	p := &path{Transport: t, session: s, flush: job.NewSignal(), probe: newProbe()}
+	p := &path{Transport: t, session: s, flush: job.NewSignal(), sent: job.NewSignal(), pong: job.NewSignal(), probeNow: job.NewSignal()}
 	p.ctx, p.cancel = context.WithCancel(s.jobs.Context())
 	s.paths = append(s.paths, p)
 	return p

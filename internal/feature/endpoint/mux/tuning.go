@@ -188,21 +188,17 @@ func (s *Session) dial(main *path, kind Kind, use func(*path)) (ok bool) {
 		s.during(main.ctx, func() { s.backOff(kind) })
 		return false
 	}
-	s.adopt(t, func(p *path) bool {
-		if main.ctx.Err() != nil {
-			return false
-		}
-		use(p)
-		return true
-	})
+	s.adopt(main.ctx, t, use)
 	return true
 }
 
-// adopt takes the lock and adds a path. It closes that again if use declines it.
-func (s *Session) adopt(t Transport, use func(*path) bool) {
+// adopt takes the lock, adds a path and passes it to use. If ctx is done, it closes the path again.
+func (s *Session) adopt(ctx context.Context, t Transport, use func(*path)) {
 	s.mu.Lock()
 	p := s.newPath(t)
-	if !use(p) {
+	if ctx.Err() == nil {
+		use(p)
+	} else {
 		s.closePath(p)
 	}
 	s.mu.Unlock()
