@@ -39,10 +39,8 @@ type Groups map[string]Numbers
 
 // Merge merges the summaries of g and o by name.
 func (g Groups) Merge(o Groups) (Groups, error) {
-	both := maps.Clone(g)
-	if both == nil {
-		both = Groups{}
-	}
+	both := Groups{}
+	maps.Copy(both, g)
 	for name, numbers := range o {
 		both[name], _ = both[name].Merge(numbers)
 	}

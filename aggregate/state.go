@@ -25,10 +25,8 @@ func (t Tally) Total() (sum int64) {
 
 // Merge keeps the larger count of each writer.
 func (t Tally) Merge(o Tally) (Tally, error) {
-	both := maps.Clone(t)
-	if both == nil {
-		both = Tally{}
-	}
+	both := Tally{}
+	maps.Copy(both, t)
 	for writer, n := range o {
 		both[writer] = max(both[writer], n)
 	}
@@ -78,10 +76,8 @@ func (e Entries) weight() int {
 
 // Merge keeps the latest update of each name, and drops expired tombstones.
 func (e Entries) Merge(o Entries) (Entries, error) {
-	both := maps.Clone(e)
-	if both == nil {
-		both = Entries{}
-	}
+	both := Entries{}
+	maps.Copy(both, e)
 	newest := int64(0)
 	for name, entry := range o {
 		if old, known := both[name]; !known || supersedes(entry, old) {
