@@ -11,7 +11,7 @@ import (
 func (e *Env) describeLocal(m env.Local) string {
 	switch m := m.(type) {
 	case *env.Probe:
-		return fmt.Sprintf("probe %s", e.Of(m.Peer))
+		return "probe " + e.Of(m.Peer)
 	case *env.LocateRequest:
 		return fmt.Sprintf("locate %d %s/%s limit=%d first=%v message=%v", m.Call, e.Of(m.GUID), m.App, m.Limit, m.Goal == env.GoalFirst, m.ForMessage)
 	case *env.Located:

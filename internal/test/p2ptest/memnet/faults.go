@@ -15,13 +15,6 @@ type Faults struct {
 	lastPartition int
 }
 
-func newFaults(changed func()) *Faults {
-	return &Faults{
-		changed: changed, crashed: map[int]bool{}, cut: map[[2]int]bool{},
-		firewalls: map[int]map[int]bool{}, partitions: map[int]int{},
-	}
-}
-
 // Send reports whether a packet gets from one host to another now.
 func (f *Faults) Send(from, to int) bool { return f.Leaves(from, to) && f.Arrives(from, to) }
 

@@ -36,7 +36,10 @@ type Network struct {
 // their indexes. It must not call the Network.
 func New(latency func(from, to int) time.Duration) *Network {
 	n := &Network{latency: latency, listeners: map[string]*listener{}, conns: map[*conn]struct{}{}, owners: map[string]int{}}
-	n.Faults = newFaults(n.faultsChanged)
+	n.Faults = &Faults{
+		changed: n.faultsChanged, crashed: map[int]bool{}, cut: map[[2]int]bool{},
+		firewalls: map[int]map[int]bool{}, partitions: map[int]int{},
+	}
 	return n
 }
 

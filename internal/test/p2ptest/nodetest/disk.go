@@ -43,10 +43,7 @@ func (d *Disk) Batch(context.Context) (datastore.Batch, error) {
 // and "p" if the object is published or "w" if it is being withdrawn.
 func (d *Disk) Records(t *testing.T) (all []string) {
 	t.Helper()
-	for e, err := range datastore.QueryIter(t.Context(), d, query.Query{}) {
-		if err != nil {
-			t.Fatal(err)
-		}
+	for _, e := range d.entries(t) {
 		if strings.Contains(e.Key, "/published/objects/") {
 			all = append(all, e.Key[strings.LastIndex(e.Key, "/objects/")+9:][:8]+" "+string(e.Value[:1]))
 		}
@@ -78,15 +75,17 @@ func (d *Disk) inSegments(t *testing.T, network, node string) (all []string) {
 }
 
 // Len returns the number of values on the disk.
-func (d *Disk) Len(t *testing.T) (n int) {
+func (d *Disk) Len(t *testing.T) int { return len(d.entries(t)) }
+
+func (d *Disk) entries(t *testing.T) (all []query.Entry) {
 	t.Helper()
-	for _, err := range datastore.QueryIter(t.Context(), d, query.Query{KeysOnly: true}) {
+	for e, err := range datastore.QueryIter(t.Context(), d, query.Query{}) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		n++
+		all = append(all, e)
 	}
-	return n
+	return all
 }
 
 // Snapshot returns a copy of the disk, which is the state that a process killed now would restart
@@ -94,11 +93,8 @@ func (d *Disk) Len(t *testing.T) (n int) {
 func (d *Disk) Snapshot(t *testing.T) *Disk {
 	t.Helper()
 	to := NewDisk()
-	for e, err := range datastore.QueryIter(t.Context(), d, query.Query{}) {
-		if err == nil {
-			err = to.Put(t.Context(), datastore.NewKey(e.Key), e.Value)
-		}
-		if err != nil {
+	for _, e := range d.entries(t) {
+		if err := to.Put(t.Context(), datastore.NewKey(e.Key), e.Value); err != nil {
 			t.Fatal(err)
 		}
 	}
