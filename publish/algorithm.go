@@ -39,7 +39,7 @@ func (p *Publisher) OnPublish(e env.Env, m *env.PublishRequest) {
 		return
 	}
 	if m.IfServed && !p.Served.Has(key) { // Addition: a trace must not undo a withdrawal.
-		e.Deliver(&env.Outcome{Call: m.Call, Status: env.OK})
+		endWith(e, m.Call, env.OK)
 		return
 	}
 	o := p.Served.Add(key)

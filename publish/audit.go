@@ -146,9 +146,8 @@ func (as *audits) repeatIfNeeded(e env.Env, m *env.Audited, pub *publication) {
 	missing := foundMissing(m)
 	unanswered := slices.ContainsFunc(m.Salts, func(salt int) bool { return len(m.Roots[salt].Have)+len(m.Roots[salt].Lack) == 0 })
 	switch {
-	case pub != nil && len(pub.waiters) > 0:
-		as.schedule(e, scheduledAudit{key: key}, recheckDelay)
-	case missing && len(m.Salts) < as.roots: // a pointer was missing, so audit the other keys too
+	case pub != nil && len(pub.waiters) > 0,
+		missing && len(m.Salts) < as.roots: // a pointer was missing, so audit the other keys too
 		as.schedule(e, scheduledAudit{key: key}, recheckDelay)
 	case missing || unanswered || pub != nil:
 		as.schedule(e, scheduledAudit{key: key, failures: min(m.Before+1, maxAuditDoublings)}, env.Jitter(e, auditRetryDelay)<<m.Before)

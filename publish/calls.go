@@ -5,13 +5,18 @@ import (
 	"github.com/tapestry-dolr/tapestry/publish/pointers"
 )
 
+// endWith delivers an outcome that has nothing but a status.
+func endWith(e env.Env, call env.Call, status env.Status) {
+	e.Deliver(&env.Outcome{Call: call, Status: status})
+}
+
 // checkCall reports whether this node can accept a call for key. If not, it fails the call.
 func (p *Publisher) checkCall(e env.Env, call env.Call, key pointers.Key) bool {
 	switch {
 	case p.departure.isLeavingOrGone():
-		e.Deliver(&env.Outcome{Call: call, Status: env.NotJoined})
+		endWith(e, call, env.NotJoined)
 	case !key.Valid():
-		e.Deliver(&env.Outcome{Call: call, Status: env.NoHandler})
+		endWith(e, call, env.NoHandler)
 	default:
 		return true
 	}
@@ -21,7 +26,7 @@ func (p *Publisher) checkCall(e env.Env, call env.Call, key pointers.Key) bool {
 // checkMember reports whether this node is a member. If not, it fails the call.
 func checkMember(e env.Env, router Router, call env.Call) bool {
 	if !router.Active() {
-		e.Deliver(&env.Outcome{Call: call, Status: env.NotJoined})
+		endWith(e, call, env.NotJoined)
 	}
 	return router.Active()
 }

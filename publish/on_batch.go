@@ -22,7 +22,7 @@ func (p *Publisher) OnPublishBatch(e env.Env, m *env.PublishBatchRequest) {
 		return
 	}
 	if m.Existing && fresh > 0 {
-		e.Deliver(&env.Outcome{Call: m.Call, Status: env.Busy})
+		endWith(e, m.Call, env.Busy)
 		return
 	}
 	if p.Served.Remaining() < fresh {

@@ -20,7 +20,7 @@ func (p *Publisher) OnPublishRun(e env.Env, m *env.PublishRunRequest) {
 // while, in case this node restarts.
 func (p *Publisher) OnWithdrawRuns(e env.Env, m *env.WithdrawRunsRequest) {
 	p.runWaits.add(e, p.runs.withdraw(e, m.Keep, env.Draining), deadlineOrDefault(e, m.Deadline), func(e env.Env) {
-		e.Deliver(&env.Outcome{Call: m.Call, Status: env.OK})
+		endWith(e, m.Call, env.OK)
 	})
 }
 

@@ -107,7 +107,7 @@ func (r *removal) complete(e env.Env, superseded []idspace.ID) {
 	switch {
 	case r.canceled:
 	case r.part == nil && len(superseded) > 0:
-		e.Deliver(&env.Outcome{Call: r.call, Status: env.Busy})
+		endWith(e, r.call, env.Busy)
 	default:
 		e.Deliver(&env.Outcome{Call: r.call, Status: env.OK, Superseded: superseded})
 	}

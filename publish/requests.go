@@ -70,18 +70,18 @@ func (rq *requests) match(e env.Env, r *wire.Routed) (a attempt, held pointers.S
 	call := env.Call(r.Call)
 	a, ok = rq.attempts[call]
 	if !ok {
-		return attempt{}, pointers.Sequence{}, false
+		return a, held, false
 	}
 	if r.Refusal != wire.Refusal_REFUSAL_NONE && r.Refusal != wire.Refusal_REFUSAL_LIMIT {
 		a.pub.roots[a.salt].invalid = r.Refusal == wire.Refusal_REFUSAL_INVALID
-		return attempt{}, pointers.Sequence{}, false // keep the attempt, so that it is retried on timeout
+		return a, held, false // keep the attempt, so that it is retried on timeout
 	}
 	reply := new(wire.PublishReply)
 	if r.Refusal == wire.Refusal_REFUSAL_NONE {
 		var err error
 		if reply, err = wire.Unpack(r.Body, reply); err != nil {
 			e.Emit(&env.Dropped{Why: "publish: bad reply"})
-			return attempt{}, pointers.Sequence{}, false
+			return a, held, false
 		}
 	}
 	rq.endAttempt(e, call)

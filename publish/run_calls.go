@@ -51,7 +51,7 @@ func (rs *runs) publish(e env.Env, m *env.PublishRunRequest) bool {
 		c = rs.onlyServed(c)
 	}
 	if c.Len() == 0 {
-		e.Deliver(&env.Outcome{Call: m.Call, Status: env.OK})
+		endWith(e, m.Call, env.OK)
 		return true
 	}
 	seg := rs.add(e, c)

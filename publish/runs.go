@@ -161,7 +161,7 @@ func (rs *runs) withdraw(e env.Env, keep func(app string) bool, why env.Status) 
 	}
 	rs.calls = slices.DeleteFunc(rs.calls, func(c *runCall) bool {
 		if !keep(c.seg.App) {
-			e.Deliver(&env.Outcome{Call: c.call, Status: why})
+			endWith(e, c.call, why)
 		}
 		return !keep(c.seg.App)
 	})
