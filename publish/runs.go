@@ -66,7 +66,7 @@ func (rs *runs) add(e env.Env, c catalog.Contents) *pointers.Segment {
 // run by its objects, so if another segment has the same list, that one takes over and is returned.
 func (rs *runs) sign(e env.Env, seg *pointers.Segment) *pointers.Segment {
 	rec := rs.signer.runRecord(seg, false)
-	r := rs.store.RunTable.Find(rs.store.Server(wire.ServerRefTo(rs.self)), rec)
+	r := rs.store.RunTable.Find(rs.store.ServerAt(rs.self), rec)
 	if r != nil && r.Own != seg && rs.serves(r.Own) {
 		rs.served.Absorb(r.Own, seg)
 		seg = r.Own

@@ -64,7 +64,7 @@ type incomingDeposit struct {
 // storeChunk stores the next chunk of a deposit's pointers. They are not forwarded until the whole
 // deposit is stored, so that they share messages.
 func (ds *deposits) storeChunk(e env.Env, a *incomingDeposit) (more bool) {
-	if current := ds.store.Server(wire.ServerRefTo(a.Server.ID)); current != nil && current != a.Server {
+	if current := ds.store.ServerAt(a.Server.ID); current != nil && current != a.Server {
 		// The store deleted and recreated its entry for the server since the last chunk, so a.Server is
 		// stale. Discard the rest of the deposit; the next digest comparison recovers it.
 		a.singles, a.parts, a.slices = nil, nil, nil

@@ -101,7 +101,7 @@ func (mv *mover) state() tableState {
 			s.members += binary.BigEndian.Uint64(n.ID[:])
 		}
 	}
-	if mv.store.Server(wire.ServerRefTo(mv.self)) != nil {
+	if mv.store.ServerAt(mv.self) != nil {
 		s.near = mv.router.Surroundings()
 	}
 	return s
@@ -155,7 +155,7 @@ func (mv *mover) beforeDeposit(e env.Env, from idspace.ID) {
 		return
 	}
 	switch near := mv.router.Surroundings(); {
-	case mv.store.Server(wire.ServerRefTo(mv.self)) == nil:
+	case mv.store.ServerAt(mv.self) == nil:
 		mv.sweep.state.near = near
 	case mv.sweep.state.near != near:
 		mv.sweep.state.near = idspace.ID{}

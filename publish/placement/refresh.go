@@ -280,7 +280,7 @@ func (pl *Placer) sendListing(e env.Env, b *pointers.Branch) {
 // that branch's pointers that are not listed, and requests the listed ones that are missing.
 func (pl *Placer) OnListing(e env.Env, from idspace.ID, m *wire.Listing) {
 	wanted := &wire.Wanted{Server: m.Server, Copy: m.Copy}
-	sv := pl.store.Server(wire.ServerRefTo(wire.ID(m.Server)))
+	sv := pl.store.ServerAt(wire.ID(m.Server))
 	if sv == nil {
 		wanted.Prints = m.Prints
 		e.Send(from, wanted)

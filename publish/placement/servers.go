@@ -39,7 +39,7 @@ func (ss *servers) onSelf(e env.Env, m *env.SelfChanged) {
 	if m.Lease != nil {
 		ss.leases.restart(m.Lease)
 	}
-	if sv := ss.store.Server(wire.ServerRefTo(ss.self)); sv != nil {
+	if sv := ss.store.ServerAt(ss.self); sv != nil {
 		ss.sendRecord(e, ss.own(e), idspace.ID{})
 		ss.leases.armToken(e)
 	}
@@ -59,7 +59,7 @@ func (ss *servers) own(e env.Env) *pointers.Server {
 
 // onToken reveals this node's next lease token, if the node has any pointers of its own.
 func (ss *servers) onToken(e env.Env) {
-	if sv := ss.store.Server(wire.ServerRefTo(ss.self)); sv != nil {
+	if sv := ss.store.ServerAt(ss.self); sv != nil {
 		ss.leases.chooseRate(e)
 		ss.own(e)
 		ss.leases.armToken(e)
@@ -135,7 +135,7 @@ func (ss *servers) resolve(e env.Env, signed *wire.SignedRecord, from idspace.ID
 	case id == ss.self:
 		return ss.own(e), ss.leases.selfCopyDeadline(e), nil
 	}
-	if known := ss.store.Server(wire.ServerRefTo(id)); known != nil && known.Node().GetGeneration() < node.Generation {
+	if known := ss.store.ServerAt(id); known != nil && known.Node().GetGeneration() < node.Generation {
 		known.ExpectStrays(e.Now()) // The server has restarted, and forgotten its holders.
 	}
 	sv = ss.store.UpdateServer(id, signed, node)
@@ -152,7 +152,7 @@ func (ss *servers) knownRecord(signed *wire.SignedRecord) *wire.SignedRecord {
 	if err != nil {
 		return nil
 	}
-	if sv := ss.store.Server(wire.ServerRefTo(ss.space.Truncate(node.ID()))); sv != nil {
+	if sv := ss.store.ServerAt(ss.space.Truncate(node.ID())); sv != nil {
 		return sv.Record
 	}
 	return nil

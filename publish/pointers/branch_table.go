@@ -25,7 +25,7 @@ func (t *BranchTable) ensure(sv *Server, peer idspace.ID, copy wire.Copy, out bo
 	b := sv.Branch(peer, copy, out)
 	if b == nil {
 		if !out && sv.ID != t.self && !sv.ReceivedFrom(peer) {
-			t.quota.charge(peer, sv.load(), 1)
+			t.quota.peers.add(peer, sv.load(), 1)
 		}
 		b = &Branch{Server: sv, Peer: peer, Copy: copy, Out: out}
 		sv.branches = append(sv.branches, b)
@@ -40,7 +40,7 @@ func (t *BranchTable) delete(b *Branch) {
 	sv := b.Server
 	sv.branches = slices.DeleteFunc(sv.branches, func(o *Branch) bool { return o == b })
 	if !b.Out && sv.ID != t.self && !sv.ReceivedFrom(b.Peer) {
-		t.quota.charge(b.Peer, sv.load(), -1)
+		t.quota.peers.add(b.Peer, sv.load(), -1)
 	}
 	t.servers.deleteIfUnused(sv)
 }

@@ -72,7 +72,7 @@ func (t *tally) pointer(p *Pointer, times int) (used load) {
 			if p.firstIncomingFrom(l.branch.Peer) == l {
 				by = by.plus(record, 1)
 			}
-			t.charge(l.branch.Peer, by, times)
+			t.peers.add(l.branch.Peer, by, times)
 		}
 	}
 	return used
@@ -82,7 +82,7 @@ func (t *tally) pointer(p *Pointer, times int) (used load) {
 func (t *tally) run(r *Run, times int) {
 	t.bytes += times * r.used.bytes
 	t.others = t.others.plus(r.used, times)
-	t.charge(r.payer, r.used, times)
+	t.peers.add(r.payer, r.used, times)
 }
 
 // server adds (times = 1) or subtracts (times = -1) the node record of sv. Every neighbor that has
@@ -98,12 +98,9 @@ func (t *tally) server(sv *Server, times int) {
 		t.reserve.add(size, times, *sv.reservedBy)
 	}
 	for _, peer := range sv.senders() {
-		t.charge(peer, size, times)
+		t.peers.add(peer, size, times)
 	}
 }
-
-// charge adds times*by to the load attributed to peer.
-func (t *tally) charge(peer idspace.ID, by load, times int) { t.peers.add(peer, by, times) }
 
 // peerLoads maps neighbors to their loads. It has no zero entries.
 type peerLoads map[idspace.ID]load

@@ -1,7 +1,6 @@
 package pointers
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -42,9 +41,7 @@ func (s *Store) List(key *Key, now mono.Time, limit int) (listed []Listed, more 
 			some = append(some, p)
 		}
 	}
-	slices.SortFunc(some, func(a, b *Pointer) int {
-		return cmp.Or(idspace.Compare(a.GUID(), b.GUID()), cmp.Compare(a.Key().App, b.Key().App), comparePointers(a, b))
-	})
+	slices.SortFunc(some, compareByKey)
 	for _, p := range some {
 		listed = append(listed, Listed{p.Key(), p.Server.ID, p.Latency, p.Deadline().Sub(now)})
 	}

@@ -65,7 +65,7 @@ func (s *Store) Tombstones(key Key, now mono.Time, limit int) []*Pointer {
 // Len returns the number of pointers, including tombstones, pointers to dead servers and the
 // objects of active runs.
 func (s *Store) Len() int {
-	return s.objects.len + s.RunTable.numObjects()
+	return s.objects.len + s.RunTable.live + s.RunTable.own.Len()
 }
 
 // Cursor is a position in an iteration over all pointers. The iteration visits BatchTable.slices
@@ -118,8 +118,10 @@ func (s *Store) All() iter.Seq[*Pointer] {
 
 // Sorted returns all pointers, sorted by key and then nearest first.
 func (s *Store) Sorted() []*Pointer {
-	return slices.SortedFunc(s.All(), func(a, b *Pointer) int { return cmp.Or(a.Key().Compare(b.Key()), comparePointers(a, b)) })
+	return slices.SortedFunc(s.All(), compareByKey)
 }
+
+func compareByKey(a, b *Pointer) int { return cmp.Or(a.Key().Compare(b.Key()), comparePointers(a, b)) }
 
 // Stats summarizes the contents of a Store.
 type Stats struct {

@@ -122,6 +122,6 @@ func (q *quota) countNew(d Deposit, added load) {
 	d.Server.memory += added.memory
 	if d.Server.ID != q.self {
 		q.others = q.others.plus(added, 1)
-		q.charge(d.From, added, 1)
+		q.peers.add(d.From, added, 1)
 	}
 }

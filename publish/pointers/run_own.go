@@ -202,7 +202,7 @@ func (s *Served) MarkPlaced(o *Object) {
 
 // removeFromRuns removes key from the runs whose sequences are below the given one.
 func (s *Served) removeFromRuns(key Key, below Sequence) {
-	for _, m := range s.segments.Find(key.GUID, key.App) {
+	for _, m := range s.SegmentsOf(key) {
 		if below.Above(m.State.Sequence) {
 			s.RemoveFromSegment(m.Segment, m.Index)
 		}
@@ -220,7 +220,8 @@ func (s *Served) RemoveFromSegment(seg *Segment, i int) {
 
 func (s *Served) segmentChanged(seg *Segment) {
 	if r := seg.State.Run; r != nil && r.Own == seg {
-		s.runs.ownChanged(r)
+		s.runs.version++
+		s.runs.Invalidate(r)
 	}
 }
 

@@ -57,9 +57,6 @@ func (t *RunTable) All() []*Run { return slices.Clone(t.all) }
 // Len returns the number of runs.
 func (t *RunTable) Len() int { return len(t.all) }
 
-// numObjects returns the number of objects in active runs, including this node's own.
-func (t *RunTable) numObjects() int { return t.live + t.own.Len() }
-
 // Wake makes r due, after the runs that were woken before.
 func (t *RunTable) Wake(r *Run) {
 	if r.at >= 0 {
@@ -176,10 +173,4 @@ func (t *RunTable) changed(r *Run) {
 		r.idle = nil
 	}
 	t.countLive(r)
-}
-
-// ownChanged records that the segment of r, one of this node's own runs, has changed.
-func (t *RunTable) ownChanged(r *Run) {
-	t.version++
-	t.Invalidate(r)
 }

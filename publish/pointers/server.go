@@ -76,6 +76,9 @@ func (s *Store) UpdateServer(id idspace.ID, signed *wire.SignedRecord, node *wir
 // Server returns the Server for ref, or nil if the store has no pointers or branches of it.
 func (s *Store) Server(ref wire.ServerRef) *Server { return s.servers.byRef[ref] }
 
+// ServerAt is like Server, for the short reference of id.
+func (s *Store) ServerAt(id idspace.ID) *Server { return s.servers.at(id) }
+
 // FindServer is like Server, but does not return another server whose ID has the same prefix.
 func (s *Store) FindServer(id idspace.ID) *Server {
 	if sv := s.servers.at(id); sv != nil && sv.ID == id {

@@ -17,10 +17,6 @@ type serverTable struct {
 	changes uint64 // see Store.Changes
 }
 
-func newServerTable(self idspace.ID, q *quota) serverTable {
-	return serverTable{self: self, quota: q, byRef: make(map[wire.ServerRef]*Server)}
-}
-
 // at returns the server that has the same short reference as id, or nil. Its ID may differ from id.
 func (t *serverTable) at(id idspace.ID) *Server { return t.byRef[wire.ServerRefTo(id)] }
 

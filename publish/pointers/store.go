@@ -2,6 +2,7 @@ package pointers
 
 import (
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
+	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
 // Store holds the pointers that are stored at this node. It owns their table, and connects the
@@ -29,7 +30,7 @@ type Store struct {
 // New returns an empty store for the node self.
 func New(self idspace.ID, limits Limits) *Store {
 	s := &Store{Space: idspace.Hex, self: self, objects: newTable(), quota: newQuota(self, limits)}
-	s.servers = newServerTable(self, &s.quota)
+	s.servers = serverTable{self: self, quota: &s.quota, byRef: make(map[wire.ServerRef]*Server)}
 	s.Branches = BranchTable{self: self, quota: &s.quota, servers: &s.servers}
 	s.RunTable = RunTable{
 		self: self, space: &s.Space, quota: &s.quota, servers: &s.servers, branches: &s.Branches,
