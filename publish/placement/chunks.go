@@ -74,7 +74,7 @@ func (ds *deposits) storeChunk(e env.Env, a *incomingDeposit) (more bool) {
 	for left := chunkSize; left > 0; {
 		switch {
 		case len(a.singles) > 0:
-			ds.acceptSingle(e, a.Deposit, a.singles[0], a.ack, a.newer)
+			ds.acceptSingle(e, a, a.singles[0])
 			a.singles = a.singles[1:]
 			left--
 		case len(a.slices) > 0:
@@ -103,7 +103,7 @@ func (ds *deposits) storeFromSlice(e env.Env, a *incomingDeposit, budget int) in
 	}
 	items := d.Slice.Indexes(a.index, (budget+cost-1)/cost)
 	if len(items) > 0 {
-		ds.acceptSlice(e, d, items, a.ack, a.newer)
+		ds.acceptSlice(e, a, d, items)
 		a.index = items[len(items)-1] + 1
 		return len(items) * cost
 	}
@@ -116,18 +116,16 @@ func (ds *deposits) storeFromSlice(e env.Env, a *incomingDeposit, budget int) in
 // a.slices for storing. A part without objects only renews the stored header.
 func (ds *deposits) openPart(e env.Env, a *incomingDeposit, part *wire.BatchPart) {
 	d := a.Deposit
-	rec, err := ds.servers.readHeader(part.Header, d.Server)
-	if err != nil {
+	if ds.servers.setHeader(&d, part.Header, part.LeftS, part.LatencyUs) != nil {
 		e.Emit(&env.Dropped{Why: "deposit: bad record", Peer: d.From})
 		return
 	}
-	d.Signed, d.Record, d.Roots = part.Header, rec, rec.Salts()
-	d.TTLLeft, d.Latency = remainingTTL(d, part.LeftS), ds.servers.latencyVia(d.From, part.LatencyUs)
+	d.Roots = d.Record.Salts()
 	if len(part.Lists) == 0 {
 		ds.acceptHeader(e, d, a.newer)
 		return
 	}
-	opened, err := batch.Open(ds.space, rec, part.Lists)
+	opened, err := batch.Open(ds.space, d.Record, part.Lists)
 	if err != nil {
 		e.Emit(&env.Dropped{Why: "deposit: bad proof", Peer: d.From})
 		return
@@ -135,7 +133,7 @@ func (ds *deposits) openPart(e env.Env, a *incomingDeposit, part *wire.BatchPart
 	ds.acceptHeader(e, d, a.newer)
 	for salt, run := range opened.Compact() {
 		if run != nil {
-			d.Salt, d.Slice = salt, pointers.NewBatchSlice(part.Header, rec, run)
+			d.Salt, d.Slice = salt, pointers.NewBatchSlice(d.Signed, d.Record, run)
 			a.slices = append(a.slices, d)
 		}
 	}

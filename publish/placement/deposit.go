@@ -86,22 +86,21 @@ func (ds *deposits) acceptDeposit(e env.Env, m *wire.Deposit, d pointers.Deposit
 }
 
 // acceptSingle stores a pointer that was sent on its own, not within a batch part.
-func (ds *deposits) acceptSingle(e env.Env, d pointers.Deposit, l *wire.Laid, ack *owedAck, newer *bundle) {
-	rec, err := ds.servers.readHeader(l.Pointer, d.Server)
-	if err != nil {
+func (ds *deposits) acceptSingle(e env.Env, a *incomingDeposit, l *wire.Laid) {
+	d := a.Deposit
+	if ds.servers.setHeader(&d, l.Pointer, l.LeftS, l.LatencyUs) != nil {
 		e.Emit(&env.Dropped{Why: "deposit: bad record", Peer: d.From})
 		return
 	}
-	proven, err := pointers.OpenSingle(ds.space, l.Pointer, rec, l.Under, l.Proof)
+	proven, err := pointers.OpenSingle(ds.space, d.Signed, d.Record, l.Under, l.Proof)
 	if err != nil {
 		e.Emit(&env.Dropped{Why: "deposit: bad proof", Peer: d.From})
 		return
 	}
-	d.Signed, d.Record, d.Slice, d.Index = proven.Signed, rec, proven.Slice, proven.Index
+	d.Slice, d.Index = proven.Slice, proven.Index
 	d.Salt, d.Roots = int(l.Salt), int(l.Roots)
-	d.TTLLeft, d.Latency = remainingTTL(d, l.LeftS), ds.servers.latencyVia(d.From, l.LatencyUs)
-	ds.acceptHeader(e, d, newer)
-	ds.accept(e, d, ack, newer)
+	ds.acceptHeader(e, d, a.newer)
+	ds.accept(e, d, a.ack, a.newer)
 }
 
 // accept stores and forwards one pointer. ack is the acknowledgement that the sender requested, or
@@ -196,9 +195,9 @@ func (ds *deposits) emitResult(e env.Env, d pointers.Deposit, result pointers.Re
 // sorted by key, and the next hop depends on a key's leading digits, so consecutive objects usually
 // have the same destinations. Within each such run, new pointers are stored in bulk and the others
 // one by one.
-func (ds *deposits) acceptSlice(e env.Env, d pointers.Deposit, items []int32, ack *owedAck, newer *bundle) {
+func (ds *deposits) acceptSlice(e env.Env, a *incomingDeposit, d pointers.Deposit, items []int32) {
 	if d.Copy == wire.Copy_COPY_NEWER || (d.Server.ID == ds.self && d.From != ds.self) {
-		ds.acceptEach(e, d, items, ack, newer)
+		ds.acceptEach(e, a, d, items)
 		return
 	}
 	for run, w := range ds.planner.ranges(d, items) {
@@ -210,9 +209,9 @@ func (ds *deposits) acceptSlice(e env.Env, d pointers.Deposit, items []int32, ac
 		}
 		for i, p := range fresh {
 			if p != nil {
-				ds.forwardNew(e, d, p, ack)
+				ds.forwardNew(e, d, p, a.ack)
 			} else {
-				ds.acceptEach(e, d, run[i:i+1], ack, newer)
+				ds.acceptEach(e, a, d, run[i:i+1])
 			}
 		}
 	}
@@ -220,9 +219,9 @@ func (ds *deposits) acceptSlice(e env.Env, d pointers.Deposit, items []int32, ac
 	ds.timers.armCheck(e)
 }
 
-func (ds *deposits) acceptEach(e env.Env, d pointers.Deposit, items []int32, ack *owedAck, newer *bundle) {
+func (ds *deposits) acceptEach(e env.Env, a *incomingDeposit, d pointers.Deposit, items []int32) {
 	for _, d.Index = range items {
-		ds.accept(e, d, ack, newer)
+		ds.accept(e, d, a.ack, a.newer)
 	}
 }
 

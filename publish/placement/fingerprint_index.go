@@ -72,8 +72,6 @@ func (ic *indexCache) listed(b *pointers.Branch) *fingerprintIndex {
 	return ic.current(b)
 }
 
-func (ic *indexCache) clear() { ic.recent = nil }
-
 func compareFingerprints(a, b indexEntry) int { return cmp.Compare(a.fingerprint, b.fingerprint) }
 
 // find returns the entry with the given fingerprint. ok is false if there is none, or if the

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/protocol/env"
@@ -110,10 +111,7 @@ func (hs *holders) confirmChanged(e env.Env, h *holder) {
 }
 
 func compareBranches(a, b *pointers.Branch) int {
-	if c := idspace.Compare(a.Server.ID, b.Server.ID); c != 0 {
-		return c
-	}
-	return int(a.Copy) - int(b.Copy)
+	return cmp.Or(idspace.Compare(a.Server.ID, b.Server.ID), cmp.Compare(a.Copy, b.Copy))
 }
 
 // requestConfirm asks h to confirm the pointers in flight, by sending the digests of their branches

@@ -49,10 +49,11 @@ type mover struct {
 	outbox  *outbox
 	acks    *acks
 
-	sweep   sweep
-	plans   rangePlans
-	movedAt mono.Time // when plans last changed
-	frozen  bool      // this node is leaving or has left
+	sweep  sweep
+	plans  rangePlans
+	frozen bool // this node is leaving or has left
+
+	plansChangedAt mono.Time
 }
 
 // sweep is the state of a pass over all pointers, which moves those whose next hop has changed.
@@ -417,7 +418,7 @@ func (mv *mover) replan(e env.Env) {
 }
 
 func (mv *mover) invalidateRuns(e env.Env) {
-	mv.movedAt = e.Now()
+	mv.plansChangedAt = e.Now()
 	for _, r := range mv.store.Runs() {
 		mv.store.RunTable.Invalidate(r)
 	}
@@ -425,6 +426,3 @@ func (mv *mover) invalidateRuns(e env.Env) {
 
 // invalidatePlans makes the next call of sweepIfChanged recompute the plans for runs.
 func (mv *mover) invalidatePlans() { mv.plans.state = unknownState }
-
-// plansChangedAt returns when the plans for runs last changed.
-func (mv *mover) plansChangedAt() mono.Time { return mv.movedAt }

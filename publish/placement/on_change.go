@@ -124,9 +124,9 @@ func (pl *Placer) OnVerdict(e env.Env, v *env.Verdict) {
 func (pl *Placer) onCheck(e env.Env) {
 	pl.mover.sweepIfChanged(e)
 	pl.timers.armCheck(e)
-	pl.indexes.clear()
-	pl.states.clearTries()
-	pl.offers.clearRelayed()
+	pl.indexes.recent = nil
+	pl.states.tries = nil
+	clear(pl.offers.relayed)
 	pl.full.expire(e)
 	if pl.direct.expire(e.Now()) {
 		pl.mover.invalidatePlans()

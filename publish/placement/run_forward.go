@@ -156,9 +156,9 @@ func (rn *runs) delayRepair(e env.Env, st *runState, o *offer, planned keyrange.
 	if o.answered && !o.to.Copy.OnPath() {
 		o.current = o.current.Minus(o.progress.Missing) // What has not been pulled need not stay.
 	}
-	moved := st.createdAt <= rn.mover.plansChangedAt() || (st.Own != nil && st.Own.State.Restoring)
+	moved := st.createdAt <= rn.mover.plansChangedAt || (st.Own != nil && st.Own.State.Restoring)
 	if o.holdUntil == 0 && moved && (st.Own != nil || !o.to.Copy.OnPath()) && !o.Keys.Covers(planned) {
-		o.heldAt, o.holdUntil = e.Now(), rn.mover.plansChangedAt().Add(repairDelay)
+		o.heldAt, o.holdUntil = e.Now(), rn.mover.plansChangedAt.Add(repairDelay)
 	}
 	if o.releaseAt() <= e.Now() {
 		o.holdUntil = 0

@@ -325,8 +325,6 @@ func (of *offers) relay(e env.Env, st *runState, in *inbound, slice pointers.Sli
 	}
 }
 
-func (of *offers) clearRelayed() { clear(of.relayed) }
-
 // list returns the entries for a Listing of an outgoing branch of runs.
 func (of *offers) list(b *pointers.Branch) (sorted []indexEntry) {
 	for _, o := range of.offersTo(b.Peer) {

@@ -71,13 +71,11 @@ func (rn *runs) onOffer(e env.Env, from idspace.ID, m *wire.Offer) (accepted boo
 	}
 	rn.mover.beforeDeposit(e, from)
 	for _, r := range m.Ranges {
-		rec, err := rn.servers.readHeader(r.Header, d.Server)
-		if err != nil || int(r.Salt) >= rec.Salts() || rec.Count > wire.MaxItems {
+		err := rn.servers.setHeader(&d, r.Header, r.LeftS, r.LatencyUs)
+		if err != nil || int(r.Salt) >= d.Record.Salts() || d.Record.Count > wire.MaxItems {
 			e.Emit(&env.Dropped{Why: "offer: bad record", Peer: from})
 			continue
 		}
-		d.Signed, d.Record = r.Header, rec
-		d.TTLLeft, d.Latency = remainingTTL(d, r.LeftS), rn.servers.latencyVia(from, r.LatencyUs)
 		rn.acceptRange(e, d, r)
 	}
 	rn.receipts.send(e)

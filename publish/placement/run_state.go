@@ -133,5 +133,3 @@ func (rs *runStates) listOf(r *pointers.Run, salt int) *batch.CompactList {
 	rs.tries = append(rs.tries, cachedTrie{r, list})
 	return list
 }
-
-func (rs *runStates) clearTries() { rs.tries = nil }

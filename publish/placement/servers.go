@@ -232,6 +232,20 @@ func (ss *servers) readHeader(signed *wire.SignedRecord, server *pointers.Server
 	return rec, nil
 }
 
+// setHeader reads the header that the sender of d has sent into d. leftS and latencyUs are that
+// neighbor's claims of the header's remaining lifetime, and of its own latency to the server.
+func (ss *servers) setHeader(d *pointers.Deposit, signed *wire.SignedRecord, leftS uint32, latencyUs uint64) error {
+	rec, err := ss.readHeader(signed, d.Server)
+	if err != nil {
+		return err
+	}
+	rtt, _ := ss.links.RTT(d.From)
+	d.Signed, d.Record = signed, rec
+	d.TTLLeft = remainingTTL(*d, leftS)
+	d.Latency = rtt + time.Duration(min(latencyUs, maxLatency))*time.Microsecond
+	return nil
+}
+
 // remainingTTL returns the remaining lifetime of the record in d. The sender claims leftS seconds.
 // The claim is capped by maxRecordTTL, and by the record's signed lifetime minus its minimum age.
 func remainingTTL(d pointers.Deposit, leftS uint32) time.Duration {
@@ -255,13 +269,6 @@ func minAge(d pointers.Deposit) time.Duration {
 }
 
 func inSeconds(s uint32) time.Duration { return time.Duration(s) * time.Second }
-
-// latencyVia estimates this node's latency to a server. It adds the RTT to the neighbor from and
-// that neighbor's reported latency to the server, us, in microseconds.
-func (ss *servers) latencyVia(from idspace.ID, us uint64) time.Duration {
-	rtt, _ := ss.links.RTT(from)
-	return rtt + time.Duration(min(us, maxLatency))*time.Microsecond
-}
 
 // maxLatency caps the latency that a neighbor may report, in microseconds.
 const maxLatency = uint64(time.Hour / time.Microsecond)
