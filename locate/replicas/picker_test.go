@@ -38,8 +38,8 @@ func where(all []*model, keep func(*model) bool) []*model {
 	return slices.DeleteFunc(slices.Clone(all), func(m *model) bool { return !keep(m) })
 }
 
-// best returns the replicas that no other one beats and, for a call, those that relieve the nearest.
-// It does not depend on their order.
+// best returns the replicas that no other one beats and, for a call, those that relieve the
+// nearest. It does not depend on their order.
 func best(all []*model, now time.Time, forCall bool) []*model {
 	usable := where(all, func(m *model) bool { return m.up() && !m.back.After(now) })
 	if len(usable) == 0 {
