@@ -87,6 +87,7 @@ type Wait struct {
 	timeout time.Duration
 	latency time.Duration
 	usual   spread
+	load    int // the calls in flight when it began
 }
 
 // A backlog consists of the unanswered calls that no later call has overtaken, oldest first. It

@@ -57,7 +57,7 @@ type estimate struct {
 	timesFrom *Evidence     // nil if service is unknown
 	late      time.Duration // added by a backlog
 	lateFrom  *Evidence
-	queue     time.Duration // the wait for the calls in flight, if it serves one at a time
+	queue     time.Duration // how long the calls in flight may delay this one
 
 	pause     time.Duration // after the latest refusal; 0 if it has served a call since
 	pauseEnds time.Time
@@ -137,14 +137,12 @@ func (e *estimate) addTimes(c *Call) {
 	}
 }
 
-// work returns the time that the calls in flight take to serve. Single calls do not predict a
-// burst, and a first response says nothing about the rest of a connection. Such calls count as a
-// quarter of a round trip, so that a few stay at the nearest replica.
+// work returns the time that the calls in flight take beyond the replica's known capacity. That
+// does not cover connections, because a first response says nothing about the rest. A call counts
+// as at least a quarter of a round trip, since the quickest may have been a health check.
 func (e *estimate) work() time.Duration {
-	unknown := e.Latency / 4
-	each := max(e.service.fastest, cmp.Or(e.busyTime, unknown))
-	waiting := min(len(e.own.backlog.waits), e.inFlight)
-	return time.Duration(waiting)*each + time.Duration(e.inFlight-waiting)*max(each, unknown)
+	excess := e.inFlight - min(len(e.own.backlog.waits), e.capacity)
+	return time.Duration(excess) * max(e.service.fastest, e.Latency/4)
 }
 
 func (e *estimate) raiseLoss(loss float64, from *Evidence, cause Reason) {

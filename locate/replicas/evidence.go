@@ -1,6 +1,9 @@
 package replicas
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // maxOvertaken is the number of overtaken calls in a row whose failures count. Timeouts come later
 // than responses, so a replica that gets no more calls would seem to fail all.
@@ -47,7 +50,7 @@ func (s *State) liable(buf *[2]*Evidence) []*Evidence {
 // Abandon.
 func (s *State) Await(now time.Time, timeout time.Duration) Wait {
 	s.waits++
-	w := Wait{number: s.waits, began: now, timeout: timeout, latency: s.Latency}
+	w := Wait{number: s.waits, began: now, timeout: timeout, latency: s.Latency, load: s.inFlight}
 	w.usual, _ = s.serviceTimes()
 	for _, e := range s.liable(new([2]*Evidence)) {
 		e.backlog.add(w)
@@ -93,8 +96,10 @@ func (p *Picker[R]) Responded(r R, w Wait, now time.Time, isError bool) {
 			e.times.add(now, took, w.latency)
 		}
 	}
-	if s.inFlight >= minSamples && !isError {
-		s.busyTime = max(s.own.times.high, 1)
+	if t := &s.own.times; isSlower(slices.Min(t.samples[:minSamples]), t.fastest) {
+		s.capacity = min(s.capacity, w.load/2)
+	} else if !isError && !isSlower(t.samples[0], t.fastest) {
+		s.capacity = max(s.capacity, w.load)
 	}
 	if isTested {
 		p.delay = min(p.delay+float64(took-p.replacedTime)/float64(p.replacedTime+timeMargin), 2*delayBurst)

@@ -102,9 +102,9 @@ type State struct {
 	failing    bool // at the last Rank, it would have been active but for its failures
 	backlogged bool // likewise, but for its backlog
 	inFlight   int
-	busyTime   time.Duration // the service time when it last had several calls in flight; 0 if unknown
-	waits      uint64        // number of the latest Wait
-	lastPick   uint64        // Picker.picks at the latest call
+	capacity   int    // the number of calls in flight that it has served without a queue
+	waits      uint64 // number of the latest Wait
+	lastPick   uint64 // Picker.picks at the latest call
 }
 
 // Active reports whether the replica was among those that get new calls at the last Rank.

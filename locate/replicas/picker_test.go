@@ -139,7 +139,7 @@ func TestBurstSpreadsToSlightlyFartherReplicas(t *testing.T) {
 	const ms = time.Millisecond
 	for _, c := range []struct {
 		near, far, service time.Duration
-		earlier            int  // the number of calls that have been in flight together
+		earlier            int  // the number of calls that it has served at once
 		connections        bool // The calls of the burst wait for no response.
 		spreads            bool
 	}{
@@ -147,8 +147,9 @@ func TestBurstSpreadsToSlightlyFartherReplicas(t *testing.T) {
 		{100 * ms, 120 * ms, 50 * ms, 10, false, true},
 		{100 * ms, 151 * ms, 50 * ms, 10, false, true},
 		{100 * ms, 152 * ms, 50 * ms, 10, false, false},
-		{110 * ms, 141 * ms, ms, 10, false, false}, // These are in flight only because of the distance.
-		{110 * ms, 141 * ms, ms, 10, true, true},
+		{110 * ms, 141 * ms, ms, 40, false, false},
+		{50 * ms, 65 * ms, 30 * ms, 40, false, false},
+		{110 * ms, 141 * ms, ms, 40, true, true},
 		{110 * ms, 141 * ms, ms, 1, false, true}, // such as health checks
 		{110 * ms, 141 * ms, 0, 0, false, true},
 	} {
@@ -174,6 +175,26 @@ func TestBurstSpreadsToSlightlyFartherReplicas(t *testing.T) {
 		if want := map[bool]int{true: 20}[c.spreads]; far.InFlight() < want-1 || far.InFlight() > want {
 			t.Errorf("%+v: the farther replica has %d of 40 calls, want %d", c, far.InFlight(), want)
 		}
+	}
+}
+
+// The server may take the last call of a burst first, which then shows no capacity.
+func TestQueueEndsKnownCapacity(t *testing.T) {
+	const rtt, service = 100 * time.Millisecond, 50 * time.Millisecond
+	p, now := newWeighted(100), time.Unix(1e9, 0)
+	r := p.Replicas[0]
+	r.Latency = rtt
+	var waits []Wait
+	for range 20 {
+		r.inFlight++
+		waits = append(waits, r.Await(now, time.Minute))
+	}
+	slices.Reverse(waits)
+	for i, w := range waits {
+		p.Responded(r, w, now.Add(rtt+time.Duration(i+1)*service), false)
+	}
+	if r.capacity > 1 {
+		t.Errorf("a replica with one worker has capacity %d", r.capacity)
 	}
 }
 
