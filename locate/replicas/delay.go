@@ -13,6 +13,8 @@ const (
 	minStall = 100 * time.Millisecond
 	// fastestTTL is how long a replica's lowest service time shows what it can do without a queue.
 	fastestTTL = time.Minute
+	// capacityTTL is how long calls are assumed to be of the kind that has shown a capacity.
+	capacityTTL = 10 * time.Second
 )
 
 // serviceTimes holds the latest times until a response, without the replica's latency.
@@ -78,6 +80,28 @@ func (t *serviceTimes) holdsAt(latency time.Duration) bool {
 
 func (t *serviceTimes) isKnownAt(s *State) bool {
 	return t.added >= minSamples && t.holdsAt(s.Latency) && (t.burstAt.After(s.PathClear) || t.low > s.PathDelay*4/3)
+}
+
+// capacity is the number of calls in flight that a replica has lately served without a queue.
+type capacity struct {
+	calls   int
+	shownAt time.Time
+}
+
+func (c *capacity) at(now time.Time) int {
+	if now.Sub(c.shownAt) > capacityTTL {
+		return 0
+	}
+	return c.calls
+}
+
+// add accounts for the latest of times, whose call began with load calls in flight.
+func (c *capacity) add(now time.Time, load int, times *serviceTimes) {
+	if isSlower(slices.Min(times.samples[:minSamples]), times.fastest) {
+		c.calls = min(c.calls, load/2)
+	} else if load >= c.at(now) && !isSlower(times.samples[0], times.fastest) {
+		*c = capacity{load, now}
+	}
 }
 
 // A Wait is a call's wait for the first response of a replica.

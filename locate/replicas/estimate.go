@@ -118,7 +118,7 @@ func (s *State) estimate(e *estimate, c *Call) {
 // addTimes adds what the replica's service times and its backlog predict for the call.
 func (e *estimate) addTimes(c *Call) {
 	e.service, e.timesFrom = e.serviceTimes()
-	e.queue = e.work() - e.Latency
+	e.queue = e.work(c.Now) - e.Latency
 	for _, from := range e.evidence(new([2]*Evidence)) {
 		late, risk := from.backlog.overdue(c.Now)
 		if late > e.late {
@@ -138,10 +138,15 @@ func (e *estimate) addTimes(c *Call) {
 }
 
 // work returns the time that the calls in flight take beyond the replica's known capacity. That
-// does not cover connections, because a first response says nothing about the rest. A call counts
-// as at least a quarter of a round trip, since the quickest may have been a health check.
-func (e *estimate) work() time.Duration {
-	excess := e.inFlight - min(len(e.own.backlog.waits), e.capacity)
+// covers neither objects that may be slower than the others, nor connections, whose first response
+// says nothing about the rest. A call counts as at least a quarter of a round trip, since the
+// quickest may have been a health check.
+func (e *estimate) work(now time.Time) time.Duration {
+	excess := e.inFlight
+	isCostlier := e.Untried || (e.Object != nil && isSlower(e.Object.times.fastest, e.own.times.fastest))
+	if !isCostlier {
+		excess -= min(len(e.own.backlog.waits), e.capacity.at(now))
+	}
 	return time.Duration(excess) * max(e.service.fastest, e.Latency/4)
 }
 

@@ -1,9 +1,6 @@
 package replicas
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // maxOvertaken is the number of overtaken calls in a row whose failures count. Timeouts come later
 // than responses, so a replica that gets no more calls would seem to fail all.
@@ -96,10 +93,8 @@ func (p *Picker[R]) Responded(r R, w Wait, now time.Time, isError bool) {
 			e.times.add(now, took, w.latency)
 		}
 	}
-	if t := &s.own.times; isSlower(slices.Min(t.samples[:minSamples]), t.fastest) {
-		s.capacity = min(s.capacity, w.load/2)
-	} else if !isError && !isSlower(t.samples[0], t.fastest) {
-		s.capacity = max(s.capacity, w.load)
+	if !isError {
+		s.capacity.add(now, w.load, &s.own.times)
 	}
 	if isTested {
 		p.delay = min(p.delay+float64(took-p.replacedTime)/float64(p.replacedTime+timeMargin), 2*delayBurst)

@@ -102,7 +102,7 @@ type State struct {
 	failing    bool // at the last Rank, it would have been active but for its failures
 	backlogged bool // likewise, but for its backlog
 	inFlight   int
-	capacity   int    // the number of calls in flight that it has served without a queue
+	capacity   capacity
 	waits      uint64 // number of the latest Wait
 	lastPick   uint64 // Picker.picks at the latest call
 }

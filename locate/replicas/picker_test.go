@@ -193,8 +193,36 @@ func TestQueueEndsKnownCapacity(t *testing.T) {
 	for i, w := range waits {
 		p.Responded(r, w, now.Add(rtt+time.Duration(i+1)*service), false)
 	}
-	if r.capacity > 1 {
-		t.Errorf("a replica with one worker has capacity %d", r.capacity)
+	if got := r.capacity.at(now); got > 1 {
+		t.Errorf("a replica with one worker has capacity %d", got)
+	}
+}
+
+// Cheap calls say nothing about those for a slower object, or those that come much later.
+func TestKnownCapacityIsForSimilarCallsAndLapses(t *testing.T) {
+	const ms = time.Millisecond
+	cheap, other := new(Evidence), new(Evidence)
+	other.times.fastest = 50 * ms
+	for _, c := range []struct {
+		object  *Evidence
+		after   time.Duration
+		spreads bool
+	}{{cheap, capacityTTL, false}, {cheap, capacityTTL + 1, true}, {other, 0, true}} {
+		p, now, rng := newWeighted(100, 100), time.Unix(1e9, 0), rand.New(rand.NewPCG(1, 0))
+		near, far := p.Replicas[0], p.Replicas[1]
+		near.Latency, far.Latency = 20*ms, 28*ms
+		near.Object, near.inFlight = cheap, 40
+		p.Responded(near, near.Await(now.Add(-near.Latency), time.Second), now, false)
+		near.Object, near.inFlight = c.object, 0
+		now = now.Add(c.after)
+		for range 40 {
+			r, _ := p.Pick(Call{Now: now}, rng, anyModel)
+			r.Await(now, time.Second)
+		}
+		if (far.InFlight() > 0) != c.spreads {
+			t.Errorf("after %v, same object %v: the farther replica has %d of 40 calls", c.after, c.object == cheap, far.InFlight())
+		}
+		*cheap = Evidence{}
 	}
 }
 
