@@ -57,7 +57,8 @@ func newRegions(t *testing.T, size int) *regions {
 	for _, n := range slices.Concat(r.members, r.far) {
 		n.Handle("app", streamCloser{func(context.Context, tapestry.Message) ([]byte, error) { return nil, nil }})
 	}
-	time.Sleep(time.Minute) // bubble: the caller's
+	// The wait for a dead node follows the smoothed RTTs, so they must settle.
+	time.Sleep(5 * time.Minute) // bubble: the caller's
 	return r
 }
 
@@ -112,7 +113,9 @@ func (r *regions) check(name string, callers []*tapestry.Node, disturb func()) {
 		if _, err := callWithin(r.t.Context(), i, from, far[i], regionBound); !errors.Is(err, tapestry.ErrNotNearby) || errors.Is(err, tapestry.ErrNotFound) {
 			r.t.Errorf("%s, call %d for a distant copy: %v", name, i, err)
 		}
-		misses, began = append(misses, time.Since(began)), time.Now()
+		// A smoothed RTT can stay a few nanoseconds above the true one.
+		misses = append(misses, time.Since(began).Round(time.Microsecond))
+		began = time.Now()
 		if server, err := callWithin(r.t.Context(), i, from, near[i], regionBound); err != nil || server.ID != servers[i].ID() {
 			r.t.Errorf("%s, call %d for a near copy: %v, %v", name, i, server.ID, err)
 		}
