@@ -68,7 +68,7 @@ func TestWithinDoesNotAwaitFarServer(t *testing.T) {
 func TestWithinKeepsItsOwnChoice(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newRegions(t, 3)
+		r := newRegions(t, 3, homeRTT)
 		from, canary, stable, us := r.members[0], r.members[1], r.members[2], r.far[0]
 		g := r.publish(us)
 		err := errors.Join(canary.PublishObject(t.Context(), g, "app"), stable.PublishObject(t.Context(), g, "app"))

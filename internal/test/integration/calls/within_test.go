@@ -34,9 +34,11 @@ type regions struct {
 	objects               int
 }
 
-func newRegions(t *testing.T, size int) *regions {
+// newRegions starts the nodes. Until it returns, the RTT at home is joinRTT.
+func newRegions(t *testing.T, size int, joinRTT time.Duration) *regions {
 	r := &regions{Overlay: tapestrytest.NewOverlay(tapestry.WithTrustedMembers()), t: t, rng: rand.New(rand.NewPCG(1, 0))}
 	t.Cleanup(r.Close)
+	r.SetRTT("home", "home", joinRTT)
 	r.SetRTT("home", "us", 80*time.Millisecond)
 	r.SetRTT("home", "asia", 170*time.Millisecond)
 	r.SetRTT("us", "asia", 150*time.Millisecond)
@@ -57,8 +59,8 @@ func newRegions(t *testing.T, size int) *regions {
 	for _, n := range slices.Concat(r.members, r.far) {
 		n.Handle("app", streamCloser{func(context.Context, tapestry.Message) ([]byte, error) { return nil, nil }})
 	}
-	// The wait for a dead node follows the smoothed RTTs, so they must settle.
-	time.Sleep(5 * time.Minute) // bubble: the caller's
+	time.Sleep(time.Minute) // bubble: the caller's
+	r.SetRTT("home", "home", homeRTT)
 	return r
 }
 
@@ -113,8 +115,7 @@ func (r *regions) check(name string, callers []*tapestry.Node, disturb func()) {
 		if _, err := callWithin(r.t.Context(), i, from, far[i], regionBound); !errors.Is(err, tapestry.ErrNotNearby) || errors.Is(err, tapestry.ErrNotFound) {
 			r.t.Errorf("%s, call %d for a distant copy: %v", name, i, err)
 		}
-		// A smoothed RTT can stay a few nanoseconds above the true one.
-		misses = append(misses, time.Since(began).Round(time.Microsecond))
+		misses = append(misses, time.Since(began))
 		began = time.Now()
 		if server, err := callWithin(r.t.Context(), i, from, near[i], regionBound); err != nil || server.ID != servers[i].ID() {
 			r.t.Errorf("%s, call %d for a near copy: %v, %v", name, i, server.ID, err)
@@ -135,7 +136,9 @@ func TestWithinStaysInRegion(t *testing.T) {
 	for _, size := range sizetest.Of([]int{2}, []int{8}, []int{2, 8, 50}) {
 		t.Run(fmt.Sprint(size, " nodes"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newRegions(t, size)
+				// The wait for a dead node follows the smoothed RTTs. A link's first sample can take
+				// two round trips, and lingers in them for many minutes.
+				r := newRegions(t, size, homeRTT/2)
 				r.check("members", r.members, func() {})
 				r.check("a client", r.clients, func() {})
 				if size > 2 {
@@ -158,7 +161,7 @@ func TestWithinStaysInRegion(t *testing.T) {
 func TestWithinIsExactAndFollowsWithdrawals(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newRegions(t, 2)
+		r := newRegions(t, 2, homeRTT)
 		from, near, us := r.members[0], r.members[1], r.far[0]
 		g := r.publish(us)
 		expect := func(rtt time.Duration, want tapestry.ID, wantErr error) {
