@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
@@ -225,6 +227,33 @@ func TestLeadershipPassesOnWhenTheLeaderCloses(t *testing.T) {
 			t.Errorf("fence %d follows %d, whose context has the error %v", second.Fence(), first.Fence(), first.Context().Err())
 		}
 	})
+}
+
+// The members have just met, so they must clear each other. Their distances differ.
+func TestNewRegisterSurvivesTheCrashOfAMinority(t *testing.T) {
+	for _, seed := range sizetest.Search(t, 0, 12) {
+		synctest.Test(t, func(t *testing.T) {
+			rng := rand.New(rand.NewPCG(seed, 0))
+			delays := make([]time.Duration, 3+2*rng.IntN(2))
+			for i := range delays {
+				delays[i] = time.Millisecond << rng.IntN(8)
+			}
+			c := nodetest.NewClusterOn(t, p2ptest.Config{Seed: seed, Latency: func(from, to int) time.Duration { return delays[from] + delays[to] }})
+			for range delays {
+				c.Add()
+			}
+			members := slices.Clone(c.Live)
+			rng.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
+			r := openAt(t, members[0], members...)
+			check(t, write(t, r, "first"))
+			for _, m := range members[len(members)/2+1:] {
+				c.Kill(m)
+			}
+			if err := write(t, r, "second"); err != nil {
+				t.Errorf("seed %d, delays %v: %v", seed, delays, err)
+			}
+		})
+	}
 }
 
 // Two of the members have never met the third, so they cannot rule out that it has the register.
