@@ -86,6 +86,9 @@ func (s *stream) Read(p []byte) (int, error) {
 		s.wait(s.readDeadline)
 	}
 	n, _ := s.received.Read(p)
+	if s.received.Len() == 0 { // An idle stream would keep the size of its largest burst.
+		s.received = bytes.Buffer{}
+	}
 	s.consumed += n
 	if credit := s.consumed; credit >= streamWindow/4 {
 		s.consumed = 0
