@@ -117,7 +117,8 @@ func TestRoundTripOfEveryVerb(t *testing.T) {
 	if a, err := c.Publish(t.Context(), control.PublishRequest{Paths: []string{"/p"}}); err != nil || a.Placed[0].Path != "/p" {
 		t.Errorf("publish: %+v, %v", a, err)
 	}
-	if a, err := c.Publish(t.Context(), control.PublishRequest{Paths: []string{"/caf\xe9", "/p"}}); err != nil || a.Placed[0] != (control.Object{Path: "/caf\xe9", Size: 5}) {
+	latin1 := filepath.Join(t.TempDir(), "caf\xe9")
+	if a, err := c.Publish(t.Context(), control.PublishRequest{Paths: []string{latin1, "/p"}}); err != nil || a.Placed[0] != (control.Object{Path: latin1, Size: int64(len(latin1))}) {
 		t.Errorf("publish a name that is not UTF-8: %+v, %v", a, err)
 	}
 	if a, err := c.Unpublish(t.Context(), control.UnpublishRequest{GUIDs: []tapestry.GUID{g}}); err != nil || a.GUIDs[0] != g {
