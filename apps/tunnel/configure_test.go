@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/apps/tunnel"
 	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
+	"github.com/tapestry-dolr/tapestry/internal/test/ostest"
 	"github.com/tapestry-dolr/tapestry/service"
 	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
@@ -98,7 +99,7 @@ func ask(c net.Conn) string {
 func expectReset(t *testing.T, c net.Conn) {
 	t.Helper()
 	defer c.Close()
-	if _, err := io.ReadAll(c); err == nil {
+	if _, err := io.ReadAll(c); err == nil && !ostest.InWine() { // Wine often loses the error.
 		t.Error("the connection has ended without a reset")
 	}
 }

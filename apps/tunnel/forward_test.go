@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tapestry-dolr/tapestry/apps/tunnel"
+	"github.com/tapestry-dolr/tapestry/internal/test/ostest"
 	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
 
@@ -142,12 +143,13 @@ func TestPublishedOnlyWhileCheckPasses(t *testing.T) {
 		defer c.Close()
 		_, err = io.ReadAll(c)
 	}
-	if err == nil {
+	if err == nil && !ostest.InWine() { // Wine often loses the error.
 		t.Error("a connection without a replica was not reset")
 	}
 }
 
 func TestTruncationIsAnError(t *testing.T) {
+	ostest.SkipInWine(t, "the error of a reset that has arrived before the read")
 	t.Parallel()
 	o := newOverlay(t)
 	f := newForwarder(t, o, "")

@@ -9,6 +9,8 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/ostest"
 )
 
 func TestProxyReachesOnlyServices(t *testing.T) {
@@ -99,6 +101,7 @@ func TestProxyHandshakes(t *testing.T) {
 
 // HTTP/1.0 has no chunks, so only a reset can mark a truncated response.
 func TestProxyResetsTruncatedResponse(t *testing.T) {
+	ostest.SkipInWine(t, "the error of a reset that has arrived before the read")
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		io.WriteString(w, "part")

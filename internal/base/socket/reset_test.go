@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/ostest"
 )
 
 // A scriptedConn has given input, and records its output.
@@ -80,6 +82,7 @@ func (c announcingConn) CloseWrite() error {
 
 // When a process dies, the kernel closes its sockets as a plain Close does.
 func TestSpliceResetsOnlyIncompleteStreams(t *testing.T) {
+	ostest.SkipInWine(t, "the error of a reset that has arrived before the read")
 	for _, end := range []string{"death", "cancellation"} {
 		for _, complete := range []bool{false, true} {
 			for _, swapped := range []bool{false, true} {
