@@ -29,7 +29,7 @@ func (r *Register) SetMembers(ctx context.Context, members []idspace.ID) error {
 	if err != nil {
 		return err
 	}
-	if err := r.checkNewMembers(ctx, current, members); err != nil {
+	if err := r.checkNewMembers(ctx, current, members, true); err != nil {
 		return err
 	}
 	if err := r.lock(ctx); err != nil {
@@ -60,8 +60,10 @@ const newMemberTimeout = 5 * time.Second
 
 // checkNewMembers checks that a majority of members can vote. A change of members cannot be taken
 // back without that majority. The check is a prepare request with the lowest ballot, which makes a
-// node without a record obtain one from the members of current, and has no other effect.
-func (r *Register) checkNewMembers(ctx context.Context, current *wire.RegisterState, members []idspace.ID) error {
+// node without a record obtain one from the members of current, and has no other effect. With
+// admitsAll, it also gives the minority time for that.
+func (r *Register) checkNewMembers(ctx context.Context, current *wire.RegisterState, members []idspace.ID, admitsAll bool) error {
+	began := time.Now()
 	within, cancel := context.WithTimeout(ctx, newMemberTimeout)
 	defer cancel()
 	sets := [][]idspace.ID{members}
@@ -86,6 +88,9 @@ func (r *Register) checkNewMembers(ctx context.Context, current *wire.RegisterSt
 	}
 	if !majorities(sets, fit) {
 		return errors.Join(errs...)
+	}
+	if admitsAll {
+		awaitAdmissions(ctx, answers, waiting, began)
 	}
 	return nil
 }
@@ -145,7 +150,7 @@ func (r *Register) checkAbsent(ctx context.Context) error {
 // Members hold back their reply to the check of new members until they have advertised it.
 func (r *Register) awaitAdvertised(ctx context.Context) {
 	if s := r.created.Load(); s != nil {
-		_ = r.checkNewMembers(ctx, s, wire.IDs(s.Members)) // The change has succeeded in any case.
+		_ = r.checkNewMembers(ctx, s, wire.IDs(s.Members), false) // The change has succeeded in any case.
 		r.created.Store(nil)
 	}
 }

@@ -229,9 +229,10 @@ func TestLeadershipPassesOnWhenTheLeaderCloses(t *testing.T) {
 	})
 }
 
-// The members have just met, so they must clear each other. Their distances differ.
-func TestNewRegisterSurvivesTheCrashOfAMinority(t *testing.T) {
-	for _, seed := range sizetest.Search(t, 0, 12) {
+// The members have just met, so they must clear each other. Their distances differ. With an odd
+// seed, the register begins with one member, and gets the others when they have joined.
+func TestNewMembersSurviveTheCrashOfAMinority(t *testing.T) {
+	for _, seed := range sizetest.Search(t, 0, 40) {
 		synctest.Test(t, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 0))
 			delays := make([]time.Duration, 3+2*rng.IntN(2))
@@ -239,13 +240,21 @@ func TestNewRegisterSurvivesTheCrashOfAMinority(t *testing.T) {
 				delays[i] = time.Millisecond << rng.IntN(8)
 			}
 			c := nodetest.NewClusterOn(t, p2ptest.Config{Seed: seed, Latency: func(from, to int) time.Duration { return delays[from] + delays[to] }})
-			for range delays {
+			first, grows := c.Add(), seed%2 == 1
+			if grows {
+				check(t, write(t, openAt(t, first, first), "alone"))
+			}
+			for range delays[1:] {
 				c.Add()
 			}
 			members := slices.Clone(c.Live)
 			rng.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
 			r := openAt(t, members[0], members...)
-			check(t, write(t, r, "first"))
+			if grows {
+				check(t, r.SetMembers(t.Context(), idsOf(members)...))
+			} else {
+				check(t, write(t, r, "first"))
+			}
 			for _, m := range members[len(members)/2+1:] {
 				c.Kill(m)
 			}
