@@ -117,8 +117,8 @@ func TestRoundTripOfEveryVerb(t *testing.T) {
 	if a, err := c.Publish(t.Context(), control.PublishRequest{Paths: []string{"/p"}}); err != nil || a.Placed[0].Path != "/p" {
 		t.Errorf("publish: %+v, %v", a, err)
 	}
-	latin1 := filepath.Join(t.TempDir(), "caf\xe9")
-	if a, err := c.Publish(t.Context(), control.PublishRequest{Paths: []string{latin1, "/p"}}); err != nil || a.Placed[0] != (control.Object{Path: latin1, Size: int64(len(latin1))}) {
+	odd := filepath.Join(t.TempDir(), "caf\xed\xa0\x80") // Windows allows this unpaired surrogate.
+	if a, err := c.Publish(t.Context(), control.PublishRequest{Paths: []string{odd, "/p"}}); err != nil || a.Placed[0] != (control.Object{Path: odd, Size: int64(len(odd))}) {
 		t.Errorf("publish a name that is not UTF-8: %+v, %v", a, err)
 	}
 	if a, err := c.Unpublish(t.Context(), control.UnpublishRequest{GUIDs: []tapestry.GUID{g}}); err != nil || a.GUIDs[0] != g {
