@@ -39,10 +39,9 @@ type Register struct {
 // are discovered automatically, including after [Register.SetMembers], and the argument is ignored.
 //
 // The creation waits until a lookup of the register ends as absent
-// (docs/library/calls.md#absent-or-unknown). It also waits for a member that is down, for only a
-// second if the others have been its neighbors. If the two sides of a partition nevertheless create
-// the register with different members, calls on both fail from about a minute after the partition
-// has healed.
+// (docs/library/calls.md#absent-or-unknown). It also waits for a member that is down, unless the
+// others have been its neighbors. If the two sides of a partition nevertheless create the register
+// with different members, calls on both fail from about a minute after the partition has healed.
 //
 // A node of [NewRouting] becomes a member only after its own program has called Register.
 //

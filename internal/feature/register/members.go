@@ -29,7 +29,8 @@ func (r *Register) SetMembers(ctx context.Context, members []idspace.ID) error {
 	if err != nil {
 		return err
 	}
-	if err := r.checkNewMembers(ctx, current, members, true); err != nil {
+	r.introduce(ctx, members, r.lowestPrepare(current))
+	if err := r.checkNewMembers(ctx, current, members); err != nil {
 		return err
 	}
 	if err := r.lock(ctx); err != nil {
@@ -51,6 +52,11 @@ func (r *Register) SetMembers(ctx context.Context, members []idspace.ID) error {
 	return err
 }
 
+// An IntroduceFunc sends q to the future members, and waits for the replies of those that are up.
+// One that the next ballot overtakes cannot vote until it has recovered, so the register would
+// survive fewer crashes.
+type IntroduceFunc func(ctx context.Context, members []idspace.ID, q *wire.RegisterRequest)
+
 // ErrNewMembers reports that SetMembers has changed nothing, because the register would have become
 // unavailable.
 var ErrNewMembers = errors.New("the members are unchanged, because a majority of the new ones must respond and have a datastore")
@@ -60,15 +66,12 @@ const newMemberTimeout = 5 * time.Second
 
 // checkNewMembers checks that a majority of members can vote. A change of members cannot be taken
 // back without that majority. The check is a prepare request with the lowest ballot, which makes a
-// node without a record obtain one from the members of current, and has no other effect. With
-// admitsAll, it also gives the minority time for that.
-func (r *Register) checkNewMembers(ctx context.Context, current *wire.RegisterState, members []idspace.ID, admitsAll bool) error {
-	began := time.Now()
+// node without a record obtain one from the members of current, and has no other effect.
+func (r *Register) checkNewMembers(ctx context.Context, current *wire.RegisterState, members []idspace.ID) error {
 	within, cancel := context.WithTimeout(ctx, newMemberTimeout)
 	defer cancel()
 	sets := [][]idspace.ID{members}
-	q := &wire.RegisterRequest{Name: r.name, Ballot: lowestBallot, Members: wire.PackIDs(distinct(r.memberSets(current)))}
-	answers, waiting := r.broadcast(within, sets, q)
+	answers, waiting := r.broadcast(within, sets, r.lowestPrepare(current))
 	fit, errs := make(map[idspace.ID]bool), []error{ErrNewMembers}
 	expiry := overlay.Expiry(ctx)
 	for ; waiting > 0 && !majorities(sets, fit); waiting-- {
@@ -88,9 +91,6 @@ func (r *Register) checkNewMembers(ctx context.Context, current *wire.RegisterSt
 	}
 	if !majorities(sets, fit) {
 		return errors.Join(errs...)
-	}
-	if admitsAll {
-		awaitAdmissions(ctx, answers, waiting, began)
 	}
 	return nil
 }
@@ -150,7 +150,7 @@ func (r *Register) checkAbsent(ctx context.Context) error {
 // Members hold back their reply to the check of new members until they have advertised it.
 func (r *Register) awaitAdvertised(ctx context.Context) {
 	if s := r.created.Load(); s != nil {
-		_ = r.checkNewMembers(ctx, s, wire.IDs(s.Members), false) // The change has succeeded in any case.
+		_ = r.checkNewMembers(ctx, s, wire.IDs(s.Members)) // The change has succeeded in any case.
 		r.created.Store(nil)
 	}
 }

@@ -61,39 +61,14 @@ func (r *Register) poll(ctx context.Context, sets [][]idspace.ID, q *wire.Regist
 				continue
 			}
 			agreed[a.member] = true
-			if !r.isQuorum(sets, agreed) {
-				continue
+			if r.isQuorum(sets, agreed) {
+				return nil
 			}
-			if q.Ballot == lowestBallot {
-				awaitAdmissions(ctx, answers, waiting, began)
-			}
-			return nil
 		case <-ctx.Done():
 			return errors.Join(append(errs, ctx.Err())...)
 		}
 	}
 	return errors.Join(errs...)
-}
-
-// admissionTimeout suffices for the round trips of an admission between two continents.
-const admissionTimeout = time.Second
-
-// awaitAdmissions waits briefly for the remaining replies to the lowest ballot. A member that the
-// next ballot overtakes cannot vote until it has recovered, so the register would survive fewer
-// crashes.
-func awaitAdmissions(ctx context.Context, answers <-chan response, waiting int, began time.Time) {
-	timeout := max(stragglerTimeout(began), admissionTimeout)
-	if deadline, ok := ctx.Deadline(); ok {
-		timeout = min(timeout, time.Until(deadline)/2)
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	for range waiting {
-		select {
-		case <-answers:
-		case <-ctx.Done():
-		}
-	}
 }
 
 // broadcast sends q once to each distinct member of sets, and returns the number of members. The

@@ -44,6 +44,7 @@ type Register struct {
 	spawn    SpawnFunc
 	isQuorum func(sets [][]idspace.ID, agreed map[idspace.ID]bool) bool // majorities, unless a test overrides it
 
+	introduce   IntroduceFunc
 	discover    DiscoverFunc // nil if the members cannot be looked up
 	discovering atomic.Bool
 	hints       chan *wire.RegisterRecord // records found by discover, for the next round
@@ -72,6 +73,7 @@ type SpawnFunc func(func(context.Context)) bool
 // exist yet.
 func New(name string, members []idspace.ID, send SendFunc, spawn SpawnFunc) *Register {
 	r := &Register{name: name, by: make([]byte, idspace.Size), initial: members, send: send, spawn: spawn, isQuorum: majorities, turn: job.NewMutex()}
+	r.introduce = func(context.Context, []idspace.ID, *wire.RegisterRequest) {}
 	r.hints = make(chan *wire.RegisterRecord, 2*wire.MaxMembers)
 	for i := range r.by {
 		r.by[i] = byte(rand.Uint32())
@@ -228,6 +230,11 @@ func backOff(ctx context.Context, try int) bool {
 // lowestBallot makes a member create a record, and binds it to nothing.
 var lowestBallot = &wire.Ballot{By: make([]byte, idspace.Size)}
 
+// lowestPrepare returns a prepare request with lowestBallot, on behalf of the members of s.
+func (r *Register) lowestPrepare(s *wire.RegisterState) *wire.RegisterRequest {
+	return &wire.RegisterRequest{Name: r.name, Ballot: lowestBallot, Members: wire.PackIDs(distinct(r.memberSets(s)))}
+}
+
 // prepare returns the latest state, and a ballot that a quorum of its members has promised.
 func (r *Register) prepare(ctx context.Context) (*wire.RegisterState, *wire.Ballot, error) {
 	if b := r.promised; b != nil {
@@ -235,9 +242,10 @@ func (r *Register) prepare(ctx context.Context) (*wire.RegisterState, *wire.Ball
 		return r.known, b, nil
 	}
 	if r.highest == 0 { // Members are admitted more easily before any of them has made a promise.
-		if err := r.poll(ctx, r.memberSets(nil), &wire.RegisterRequest{Name: r.name, Ballot: lowestBallot}); err != nil {
+		if err := r.poll(ctx, r.memberSets(nil), r.lowestPrepare(nil)); err != nil {
 			return nil, nil, err
 		}
+		r.introduce(ctx, r.initial, r.lowestPrepare(nil))
 	}
 	for {
 		r.highest++

@@ -90,7 +90,7 @@ func (s *Service) Open(ctx context.Context, name string, members []idspace.ID) (
 		s.member.votes.wake.Notify()
 	}
 	r := New(name, slices.Clone(members), s.send, s.node.Spawn)
-	r.discover = s.discover
+	r.introduce, r.discover = s.introduce, s.discover
 	var found bool
 	err := s.Call(ctx, op, func(ctx context.Context) (err error) {
 		found, err = r.Discover(ctx)
@@ -196,6 +196,21 @@ func (s *Service) send(ctx context.Context, member idspace.ID, q *wire.RegisterR
 		return nil, err
 	}
 	return wire.Unpack(d.Reply, new(wire.RegisterReply))
+}
+
+// introduce is an IntroduceFunc. Unlike send, it ends as soon as the overlay finds a member gone.
+// It leaves half of the caller's time for the change.
+func (s *Service) introduce(ctx context.Context, members []idspace.ID, q *wire.RegisterRequest) {
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
+	}
+	var calls sync.WaitGroup
+	for _, id := range members {
+		calls.Go(func() { _, _ = s.node.SendTo(ctx, id, App, wire.Pack(q)) }) // The change needs only a majority.
+	}
+	calls.Wait()
 }
 
 // memberQueryTimeout bounds the query of a node that advertises a register.

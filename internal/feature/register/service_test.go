@@ -229,8 +229,9 @@ func TestLeadershipPassesOnWhenTheLeaderCloses(t *testing.T) {
 	})
 }
 
-// The members have just met, so they must clear each other. Their distances differ. With an odd
-// seed, the register begins with one member, and gets the others when they have joined.
+// The members have just met, so they must clear each other. Their distances differ, and the first
+// may be seconds away. With an odd seed, the register begins with that member, and gets the others
+// when they have joined.
 func TestNewMembersSurviveTheCrashOfAMinority(t *testing.T) {
 	for _, seed := range sizetest.Search(t, 0, 40) {
 		synctest.Test(t, func(t *testing.T) {
@@ -239,6 +240,7 @@ func TestNewMembersSurviveTheCrashOfAMinority(t *testing.T) {
 			for i := range delays {
 				delays[i] = time.Millisecond << rng.IntN(8)
 			}
+			delays[0] += time.Duration(rng.IntN(2)) * 512 * time.Millisecond
 			c := nodetest.NewClusterOn(t, p2ptest.Config{Seed: seed, Latency: func(from, to int) time.Duration { return delays[from] + delays[to] }})
 			first, grows := c.Add(), seed%2 == 1
 			if grows {
@@ -248,7 +250,9 @@ func TestNewMembersSurviveTheCrashOfAMinority(t *testing.T) {
 				c.Add()
 			}
 			members := slices.Clone(c.Live)
-			rng.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
+			for members[0] == first {
+				rng.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
+			}
 			r := openAt(t, members[0], members...)
 			if grows {
 				check(t, r.SetMembers(t.Context(), idsOf(members)...))

@@ -17,8 +17,8 @@ import (
 const (
 	// exchangeTimeout bounds an exchange with a holder.
 	exchangeTimeout = 5 * time.Second
-	// firstVoteTimeout is how long a first vote waits for the holders.
-	firstVoteTimeout = time.Second
+	// joinTimeout is how long a first vote waits for this node's join.
+	joinTimeout = time.Second
 	// exchangeRetryInterval is the time between attempts to reach a holder.
 	exchangeRetryInterval = 5 * time.Second
 )
@@ -77,11 +77,9 @@ var errNoHolders = errors.New("too few neighbors have confirmed that this node h
 // includes reports whether this node has voted on the named register, with this or an earlier
 // datastore. It first queries the holders that have not responded in this run.
 func (v *votes) includes(ctx context.Context, name string) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, firstVoteTimeout)
-	defer cancel()
 	select {
 	case <-v.service.node.Ready():
-	case <-ctx.Done():
+	case <-time.After(joinTimeout):
 		return false, errNoHolders
 	}
 	live, suspects := v.service.logHolders()
