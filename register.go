@@ -40,8 +40,9 @@ type Register struct {
 //
 // The creation waits until a lookup of the register ends as absent
 // (docs/library/calls.md#absent-or-unknown). It also waits for a member that is down, unless the
-// others have been its neighbors. If the two sides of a partition nevertheless create the register
-// with different members, calls on both fail from about a minute after the partition has healed.
+// others have been its neighbors, and for up to ten seconds for one that is slow. If the two sides
+// of a partition nevertheless create the register with different members, calls on both fail from
+// about a minute after the partition has healed.
 //
 // A node of [NewRouting] becomes a member only after its own program has called Register.
 //
@@ -104,10 +105,10 @@ func (r *Register) result(ctx context.Context, op string, do func(context.Contex
 }
 
 // SetMembers moves the register to a new set of 1, 3, 5 or 7 members. Majorities of both the old
-// and the new members must be reachable. SetMembers first checks that a majority of the new members
-// responds within five seconds and has a datastore. If not, it changes nothing, and returns an
-// [ErrOption] that names the others. A mistyped ID in a minority goes unnoticed, and the register
-// then tolerates fewer failures.
+// and the new members must be reachable. SetMembers first gives the new members up to ten seconds
+// to prepare, and then checks that a majority responds within five and has a datastore. If not, it
+// changes nothing, and returns an [ErrOption] that names the others. A mistyped ID in a minority
+// goes unnoticed, and the register then tolerates fewer failures.
 //
 // After [ErrUnknown], the register may need both majorities. Keep the old members running until a
 // further call has succeeded.

@@ -199,13 +199,14 @@ func (s *Service) send(ctx context.Context, member idspace.ID, q *wire.RegisterR
 }
 
 // introduce is an IntroduceFunc. Unlike send, it ends as soon as the overlay finds a member gone.
-// It leaves half of the caller's time for the change.
+// One that hangs costs the usual timeout of a message, but at most half of the caller's time.
 func (s *Service) introduce(ctx context.Context, members []idspace.ID, q *wire.RegisterRequest) {
+	timeout := overlay.DefaultTimeout
 	if deadline, ok := ctx.Deadline(); ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
-		defer cancel()
+		timeout = min(timeout, time.Until(deadline)/2)
 	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
 	var calls sync.WaitGroup
 	for _, id := range members {
 		calls.Go(func() { _, _ = s.node.SendTo(ctx, id, App, wire.Pack(q)) }) // The change needs only a majority.

@@ -17,8 +17,9 @@ import (
 const (
 	// exchangeTimeout bounds an exchange with a holder.
 	exchangeTimeout = 5 * time.Second
-	// joinTimeout is how long a first vote waits for this node's join.
-	joinTimeout = time.Second
+	// firstVoteTimeout is how long a first vote waits for the join, and for holders that it does not
+	// need.
+	firstVoteTimeout = time.Second
 	// exchangeRetryInterval is the time between attempts to reach a holder.
 	exchangeRetryInterval = 5 * time.Second
 )
@@ -77,35 +78,48 @@ var errNoHolders = errors.New("too few neighbors have confirmed that this node h
 // includes reports whether this node has voted on the named register, with this or an earlier
 // datastore. It first queries the holders that have not responded in this run.
 func (v *votes) includes(ctx context.Context, name string) (bool, error) {
+	brief, cancel := context.WithTimeout(ctx, firstVoteTimeout)
+	defer cancel()
 	select {
 	case <-v.service.node.Ready():
-	case <-time.After(joinTimeout):
+	case <-brief.Done():
 		return false, errNoHolders
 	}
 	live, suspects := v.service.logHolders()
 	for _, done := range v.startExchanges(live, func(h *holderState) bool { return !h.responded }) {
 		select {
 		case <-done:
-		case <-ctx.Done():
+		case <-brief.Done():
+		}
+		if !v.haveEnoughResponded(live, suspects) {
+			select {
+			case <-done:
+			case <-ctx.Done():
+			}
 		}
 	}
+	// During an outage, neither the holders nor the register's other members need be reachable.
+	isConfirmed := v.haveEnoughResponded(live, suspects) && !v.service.node.P2P.CutOff()
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.registers[hashName(name)] {
-		return true, nil
+	voted := v.registers[hashName(name)]
+	if !voted && !isConfirmed {
+		return false, errNoHolders
 	}
+	return voted, nil
+}
+
+// haveEnoughResponded reports whether the logs of half of the live holders have been merged.
+func (v *votes) haveEnoughResponded(live []idspace.ID, suspects int) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
 	responded := 0
 	for _, id := range live {
 		if h := v.holders[id]; h != nil && h.responded {
 			responded++
 		}
 	}
-	tooFewResponded := 2*responded < len(live) || (responded == 0 && suspects > 0)
-	// During an outage, neither the holders nor the register's other members need be reachable.
-	if tooFewResponded || v.service.node.P2P.CutOff() {
-		return false, errNoHolders
-	}
-	return false, nil
+	return 2*responded >= len(live) && (responded > 0 || suspects == 0)
 }
 
 // run sends the log to the holders that lack a part of it, until ctx is done.
