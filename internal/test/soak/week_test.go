@@ -24,6 +24,9 @@ const (
 	// dailyRemains is what the visitors themselves leave in the process: an entry of at least 64
 	// bytes each in the generations of package records, and in the addresses of package memnet.
 	dailyRemains = 2 * 64 * 24 * visitorsPerHour
+	// dailyEntries is what the hourly load adds to tables that take months to reach their limits:
+	// two streams of topics, and a watch's expectation, a decoded record and a shared key.
+	dailyEntries = 24 * (4 << 10)
 )
 
 // To find a leak, run with -artifacts -memprofilerate 4096 and compare the profiles of two days.
@@ -45,7 +48,7 @@ func TestWeek(t *testing.T) {
 			writeHeapProfile(t, filepath.Join(profiles, fmt.Sprint("day", day)))
 		}
 		daily := (heap[days] - heap[warmDays]) / (days - warmDays)
-		if growth := (daily - dailyRemains) / residents; growth > maxDailyGrowth {
+		if growth := (daily - dailyRemains - dailyEntries) / residents; growth > maxDailyGrowth {
 			t.Errorf("a node grows by %d bytes a day, want at most %d", growth, maxDailyGrowth)
 		}
 		if running[days] > running[1] {
