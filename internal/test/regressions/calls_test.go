@@ -4,6 +4,7 @@ package regressions
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -164,10 +165,11 @@ func (c *call) putAndGetValue(ctx context.Context) error {
 		return err
 	}
 	value, err := c.healthy.router.GetValue(ctx, key)
-	if err == nil && !bytes.Equal(value, c.payload()) {
-		return errWrongResult
+	// At the deadline, the value comes with an error, except in release 0.10.0.
+	if bytes.Equal(value, c.payload()) {
+		return nil
 	}
-	return err
+	return cmp.Or(err, errWrongResult)
 }
 
 // firstWins is a validator that accepts all values.
