@@ -714,7 +714,11 @@ func TestURLRefusalEndsGrantWithoutRecord(t *testing.T) {
 			c.Transport, c.Private, c.Origins, folder = origin, true, []string{"files.example"}, c.Folder
 		})
 		checkBody(t, "admitted", all[0].request(webPrefix+"/f", alice), data)
+		synctest.Wait() // The record is written after the response.
 		records, _ := filepath.Glob(filepath.Join(folder, "urls", "*"))
+		if len(records) == 0 {
+			t.Fatal("the URL has no record")
+		}
 		for _, record := range records {
 			if err := os.Remove(record); err != nil {
 				t.Fatal(err)
