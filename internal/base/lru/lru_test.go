@@ -41,7 +41,7 @@ func BenchmarkCache(b *testing.B) {
 	boxed, _ := New[[20]byte, time.Time](size)
 	typed, _ := lru.New[[20]byte, time.Time](size)
 	now := time.Now()
-	for name, c := range map[string]Cache[[20]byte, time.Time]{"boxed": boxed, "typed": typed} {
+	for name, c := range map[string]Cache[[20]byte, time.Time]{"boxed": boxed, "typed": {Add: typed.Add, Get: typed.Get}} {
 		for i := range size {
 			c.Add(key(i), now)
 		}

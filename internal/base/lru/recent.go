@@ -18,8 +18,10 @@ func MustNew[K comparable, V any](size int) Cache[K, V] {
 // TTLMap is a bounded map whose entries expire. It is safe for concurrent use. Unlike the LRU
 // library's expirable cache, it runs no goroutine.
 type TTLMap[K comparable, V any] struct {
-	ttl     time.Duration
-	entries Cache[K, entry[V]]
+	Put    func(K, V)        // sets a value and restarts its expiry
+	Get    func(K) (V, bool) // misses an entry that has expired
+	Has    func(K) bool      // reports whether Get succeeds
+	Remove func(K)
 }
 
 type entry[V any] struct {
@@ -29,26 +31,21 @@ type entry[V any] struct {
 
 // NewTTLMap returns a map of at most size entries, each of which expires after ttl.
 func NewTTLMap[K comparable, V any](size int, ttl time.Duration) *TTLMap[K, V] {
-	return &TTLMap[K, V]{ttl, MustNew[K, entry[V]](size)}
-}
-
-// Put sets the value of a key and restarts its expiry.
-func (m *TTLMap[K, V]) Put(key K, value V) { m.entries.Add(key, entry[V]{value, time.Now()}) }
-
-// Get returns the value of a key that has not expired.
-func (m *TTLMap[K, V]) Get(key K) (value V, ok bool) {
-	e, ok := m.entries.Get(key)
-	if !ok || time.Since(e.added) >= m.ttl {
-		return value, false
+	entries := MustNew[K, entry[V]](size)
+	get := func(key K) (value V, ok bool) {
+		e, ok := entries.Get(key)
+		if !ok || time.Since(e.added) >= ttl {
+			return value, false
+		}
+		return e.value, true
 	}
-	return e.value, true
+	return &TTLMap[K, V]{
+		Put: func(key K, value V) { entries.Add(key, entry[V]{value, time.Now()}) },
+		Get: get,
+		Has: func(key K) bool {
+			_, ok := get(key)
+			return ok
+		},
+		Remove: func(key K) { entries.Remove(key) },
+	}
 }
-
-// Has reports whether a key is present and has not expired.
-func (m *TTLMap[K, V]) Has(key K) bool {
-	_, ok := m.Get(key)
-	return ok
-}
-
-// Remove deletes a key.
-func (m *TTLMap[K, V]) Remove(key K) { m.entries.Remove(key) }
