@@ -3,5 +3,6 @@
 // removals). Most have an application ID and a handler of their own.
 //
 // They import overlay and what lies below that, and never the root package. Begin with
-// stack/stack.go, which assembles them.
+// stack/stack.go, which assembles them. Their tests on whole nodes are in that package too, because
+// go test would compile the root package again for each feature that has them.
 package feature

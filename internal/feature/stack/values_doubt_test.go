@@ -1,4 +1,4 @@
-package values_test
+package stack_test
 
 import (
 	"testing"
@@ -17,7 +17,7 @@ import (
 )
 
 // A reader that has just joined the small side of a partition has no doubt of its own.
-func TestRootTellsReadersItsDoubt(t *testing.T) {
+func TestValueRootTellsReadersItsDoubt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
@@ -43,7 +43,7 @@ func TestRootTellsReadersItsDoubt(t *testing.T) {
 }
 
 // A read that has queued during a pause is answered before the node's next step.
-func TestResumedRootIsUnsure(t *testing.T) {
+func TestValueRootIsUnsureAfterResuming(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})

@@ -1,4 +1,4 @@
-package stores_test
+package stack_test
 
 import (
 	"errors"
@@ -114,7 +114,7 @@ func listOf(guids []idspace.ID, atEnd func() error) iter.Seq2[idspace.ID, error]
 	}
 }
 
-func TestChangesAreCountedPublishedAndPersisted(t *testing.T) {
+func TestStoreChangesAreCountedPublishedAndPersisted(t *testing.T) {
 	withStore(t, func(t *testing.T, d *daemon) {
 		ctx := t.Context()
 		d.changes(stores.Change{Added: 2, Objects: 2})(d.Add(ctx, "a", []idspace.ID{{2}, {1}, {2}}))
@@ -135,7 +135,7 @@ func TestChangesAreCountedPublishedAndPersisted(t *testing.T) {
 	})
 }
 
-func TestDeletionSparesObjectsOfOtherStores(t *testing.T) {
+func TestStoreDeletionSparesObjectsOfOtherStores(t *testing.T) {
 	withStore(t, func(t *testing.T, d *daemon) {
 		ctx := t.Context()
 		d.register("b", unchecked, nil)
@@ -152,7 +152,7 @@ func TestDeletionSparesObjectsOfOtherStores(t *testing.T) {
 	})
 }
 
-func TestReplacementYieldsToLaterCalls(t *testing.T) {
+func TestStoreReplacementYieldsToLaterCalls(t *testing.T) {
 	withStore(t, func(t *testing.T, d *daemon) {
 		ctx, errList := t.Context(), errors.New("truncated list")
 		d.fails(errList)(d.Replace(ctx, "a", listOf(objects, func() error { return errList })))
@@ -230,7 +230,7 @@ func TestConfiguredStoreFollowsOnlyTheConfigFile(t *testing.T) {
 	})
 }
 
-func TestChangesNeedARunningNodeWithADisk(t *testing.T) {
+func TestStoreChangesNeedARunningNodeWithADisk(t *testing.T) {
 	withStore(t, func(t *testing.T, d *daemon) {
 		d.member.Disk.Full.Store(true)
 		d.register("b", unchecked, overlay.ErrDatastore)

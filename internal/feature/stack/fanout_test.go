@@ -1,4 +1,4 @@
-package fanout_test
+package stack_test
 
 import (
 	"context"
@@ -66,7 +66,7 @@ func send(t *testing.T, c *nodetest.Cluster, text string, want tapestry.Multicas
 }
 
 // With a limit of one server, the roots' lists are truncated, and the message is multicast.
-func TestMessagesFollowTheCurrentServers(t *testing.T) {
+func TestTopicFollowsTheCurrentServers(t *testing.T) {
 	for _, listed := range []int{1, 2} {
 		withSubscribers(t, func(t *testing.T, c *nodetest.Cluster, a, b *subscriber) {
 			send(t, c, "both", tapestry.MulticastReport{Reached: 2, Handled: 2})
@@ -82,7 +82,7 @@ func TestMessagesFollowTheCurrentServers(t *testing.T) {
 	}
 }
 
-func TestMissedMessagesArriveOnceAfterPartition(t *testing.T) {
+func TestTopicDeliversMissedMessagesOnceAfterPartition(t *testing.T) {
 	withSubscribers(t, func(t *testing.T, c *nodetest.Cluster, a, b *subscriber) {
 		send(t, c, "before", tapestry.MulticastReport{Reached: 2, Handled: 2})
 		c.Partition(b.Member)
@@ -97,7 +97,7 @@ func TestMissedMessagesArriveOnceAfterPartition(t *testing.T) {
 	})
 }
 
-func TestMessagesThatCannotBeSent(t *testing.T) {
+func TestTopicMessagesThatCannotBeSent(t *testing.T) {
 	withSubscribers(t, func(t *testing.T, c *nodetest.Cluster, _, _ *subscriber) {
 		expect := func(g tapestry.GUID, size int, want error) {
 			t.Helper()

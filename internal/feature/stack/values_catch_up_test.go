@@ -1,4 +1,4 @@
-package values_test
+package stack_test
 
 import (
 	"context"
@@ -16,7 +16,7 @@ import (
 )
 
 // The first update of a counter needs replies from a quorum of the roots, even if they are unsure.
-func TestCatchUpLeavesTimeForReply(t *testing.T) {
+func TestValueCatchUpLeavesTimeForReply(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const timeout = 300 * time.Millisecond

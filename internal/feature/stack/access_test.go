@@ -1,4 +1,4 @@
-package access_test
+package stack_test
 
 import (
 	"errors"
@@ -75,13 +75,6 @@ func memberOf(t *testing.T, r access.Roster, n *tapestry.Node) access.Member {
 		t.Fatalf("%v is not among %+v", n.ID(), r.Members)
 	}
 	return r.Members[i]
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // The router exchanges no statements, so only a routed notice can tell its other client.

@@ -1,4 +1,4 @@
-package stores_test
+package stack_test
 
 import (
 	"fmt"
@@ -17,7 +17,7 @@ import (
 )
 
 // The node publishes some objects itself, and a merge puts those into one run with the store's.
-func TestRestartServesTheSameRuns(t *testing.T) {
+func TestStoreServesTheSameRunsAfterRestart(t *testing.T) {
 	withStore(t, func(t *testing.T, d *daemon) {
 		ctx, all := t.Context(), make([]idspace.ID, 2420)
 		for i := range all {

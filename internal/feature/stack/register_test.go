@@ -1,4 +1,4 @@
-package register_test
+package stack_test
 
 import (
 	"context"

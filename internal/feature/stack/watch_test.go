@@ -1,4 +1,4 @@
-package watch_test
+package stack_test
 
 import (
 	"context"

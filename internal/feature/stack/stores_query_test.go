@@ -1,4 +1,4 @@
-package stores_test
+package stack_test
 
 import (
 	"bufio"
