@@ -96,8 +96,9 @@ func (r *Register) checkNewMembers(ctx context.Context, current *wire.RegisterSt
 }
 
 // A DiscoverFunc looks up the nodes that advertise a register, and calls found with the record of
-// each, possibly concurrently. It returns when all have responded or failed.
-type DiscoverFunc func(ctx context.Context, name string, found func(*wire.RegisterRecord)) error
+// each, possibly concurrently. It returns when all have responded or failed. With rootsOnly, no
+// other nodes confirm an absence.
+type DiscoverFunc func(ctx context.Context, name string, rootsOnly bool, found func(*wire.RegisterRecord)) error
 
 const (
 	// slowRound is the duration of a round after which the members are looked up again. All members
@@ -115,7 +116,11 @@ var errMembersChanged = errors.New("the members have changed")
 func (r *Register) Discover(ctx context.Context) (found bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	err = r.discover(ctx, r.name, func(record *wire.RegisterRecord) {
+	if r.rootsOnly { // Its queries may be dropped on their way, so leave time for the next attempt.
+		ctx, cancel = context.WithTimeout(ctx, discoverTimeout)
+		defer cancel()
+	}
+	err = r.discover(ctx, r.name, r.rootsOnly, func(record *wire.RegisterRecord) {
 		r.hint(record)
 		cancel()
 	})
@@ -125,6 +130,8 @@ func (r *Register) Discover(ctx context.Context) (found bool, err error) {
 	if errors.Is(err, overlay.ErrNotFound) && !errors.As(err, new(*overlay.SilentError)) {
 		r.absentAt = time.Now()
 	}
+	// The confirmation can time out on a distant node every time, so such attempts alternate.
+	r.rootsOnly = !r.rootsOnly && errors.Is(err, overlay.ErrUnknown)
 	r.unfound = r.known == nil
 	return !r.unfound, err
 }
@@ -172,7 +179,7 @@ func (r *Register) rediscover() {
 		defer r.discovering.Store(false)
 		within, cancel := context.WithTimeout(ctx, discoverTimeout)
 		defer cancel()
-		_ = r.discover(within, r.name, r.hint) // The round reports its own error.
+		_ = r.discover(within, r.name, false, r.hint) // The round reports its own error.
 		job.Sleep(ctx, discoverInterval)
 	})
 }

@@ -53,13 +53,14 @@ type Register struct {
 	// have advertised it.
 	created atomic.Pointer[wire.RegisterState]
 
-	turn     job.Mutex           // serializes calls
-	unfound  bool                // Discover has found nothing, and no state has been accepted since
-	absentAt time.Time           // when a lookup last ended as absent
-	known    *wire.RegisterState // state with the highest ballot seen, or nil
-	ballot   *wire.Ballot        // ballot of known
-	highest  uint64              // highest ballot number seen
-	promised *wire.Ballot        // next ballot, if the last accept round promised it; saves the prepare round
+	turn      job.Mutex           // serializes calls
+	unfound   bool                // Discover has found nothing, and no state has been accepted since
+	rootsOnly bool                // the next Discover asks only the roots
+	absentAt  time.Time           // when a lookup last ended as absent
+	known     *wire.RegisterState // state with the highest ballot seen, or nil
+	ballot    *wire.Ballot        // ballot of known
+	highest   uint64              // highest ballot number seen
+	promised  *wire.Ballot        // next ballot, if the last accept round promised it; saves the prepare round
 	// committedBallot is the last ballot taken from promised. While it is in use, known is certain to
 	// have been accepted by a quorum.
 	committedBallot *wire.Ballot

@@ -231,10 +231,12 @@ func (s *Service) read(ctx context.Context, id idspace.ID, name string) *wire.Re
 var everyServer = overlay.Lookup{All: true, Limit: math.MaxInt}
 
 // discover is a DiscoverFunc.
-func (s *Service) discover(ctx context.Context, name string, found func(*wire.RegisterRecord)) error {
+func (s *Service) discover(ctx context.Context, name string, rootsOnly bool, found func(*wire.RegisterRecord)) error {
 	var queries sync.WaitGroup
 	defer queries.Wait()
-	return s.node.LocateEach(ctx, registerKey(name), everyServer, func(members []env.Replica) bool {
+	lookup := everyServer
+	lookup.Fresh, lookup.Prompt = rootsOnly, rootsOnly
+	return s.node.LocateEach(ctx, registerKey(name), lookup, func(members []env.Replica) bool {
 		for _, m := range members {
 			queries.Go(func() {
 				if record := s.read(ctx, m.Server, name); record.GetState() != nil {

@@ -269,6 +269,26 @@ func TestNewMembersSurviveTheCrashOfAMinority(t *testing.T) {
 	}
 }
 
+// The caller's direct queries time out, so it cannot always confirm an absence in the usual way.
+func TestRegisterIsCreatedFromFarAway(t *testing.T) {
+	for _, seed := range sizetest.Search(t, 0, 12) {
+		synctest.Test(t, func(t *testing.T) {
+			rng := rand.New(rand.NewPCG(seed, 0))
+			delays := slices.Repeat([]time.Duration{time.Millisecond}, 3+rng.IntN(6))
+			delays[0] = time.Duration(500+rng.IntN(500)) * time.Millisecond
+			c := nodetest.NewClusterOn(t, p2ptest.Config{Seed: seed, Latency: func(from, to int) time.Duration { return delays[from] + delays[to] }})
+			for range delays {
+				c.Add()
+			}
+			time.Sleep(20 * time.Second) // bubble: virtual time
+			r := openAt(t, c.Live[0], c.Live[:3]...)
+			if _, _, err := r.Update(within(t, time.Minute), func([]byte) ([]byte, error) { return []byte("value"), nil }); err != nil {
+				t.Errorf("seed %d, delays %v: %v", seed, delays, err)
+			}
+		})
+	}
+}
+
 // Two of the members have never met the third, so they cannot rule out that it has the register.
 func TestCreationWaitsForAMemberThatNobodyHasMet(t *testing.T) {
 	withCluster(t, 2, func(t *testing.T, c *nodetest.Cluster) {
