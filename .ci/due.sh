@@ -8,9 +8,12 @@ narrowing=(BASELINE WORKLOADS RACE_PACKAGES RACE_TESTS WINDOWS_PACKAGES TAPESTRY
 # is_unchanged COMMIT succeeds if the working tree has been that of the commit during this run.
 is_unchanged() { [ ! -s "$scratch/start" ] && [ -z "$(tree_state)" ] && [ "$1" = "$(git rev-parse HEAD)" ]; }
 
+# locked COMMAND… keeps concurrent runs from losing each other's records.
+locked() { { flock 9 && "$@"; } 9<.ci; }
+
 # record_failure STEP COMMIT makes a step due, because a search can fail where it has passed before.
 record_failure() {
-	if [ -e "$passes" ] && is_unchanged "$2"; then sed -i "/^$1 /d" "$passes"; fi
+	if [ -e "$passes" ] && is_unchanged "$2"; then locked sed -i "/^$1 /d" "$passes"; fi
 }
 
 # record_pass STEP COMMIT SECONDS records a step that has begun at COMMIT, unless it was shortened.
@@ -34,6 +37,10 @@ record_pass() {
 		echo "the pass is not recorded, because SEARCH_SECONDS is below $default_search_seconds"
 		return
 	fi
+	locked write_pass "$@"
+}
+
+write_pass() {
 	{
 		echo '# The latest pass of each step of .ci/long: its commit and seconds. Only .ci/long writes this file.'
 		{
