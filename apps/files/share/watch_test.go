@@ -334,8 +334,10 @@ func TestUnchangedFilesAreNotHashed(t *testing.T) {
 		}
 		f.restart()
 	}
-	// Another file with the same size and time takes its place.
+	// Another file with the same size and time takes its place. Wine cannot replace the old one
+	// while warnUnservable has it open, but can move it.
 	f.write("next", "old2", longAgo)
+	f.must(os.Rename(filepath.Join(f.dir, "old"), filepath.Join(t.TempDir(), "old")))
 	f.must(os.Rename(filepath.Join(f.dir, "next"), filepath.Join(f.dir, "old")))
 	f.write("new", "new2", unsettled)
 	f.publish()
