@@ -57,7 +57,7 @@ func TestURLPasswordGoesOnlyToItsIndex(t *testing.T) { testPasswords(t, false) }
 
 func TestURLPasswordOwnerIsPersisted(t *testing.T) { testPasswords(t, true) }
 
-// If forgets is set, an idle day and a restart follow each request.
+// If forgets is set, the machine is off for a day after each request.
 func testPasswords(t *testing.T, forgets bool) {
 	type step struct {
 		url, password string
@@ -106,22 +106,29 @@ func testPasswords(t *testing.T, forgets bool) {
 		t.Run(c.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				origin := &pythonIndexes{hosts: map[string]pythonIndex{"a": c.a, "b": c.b}}
-				all, restart := restartable(t, 1, func(_ int, cfg *mirror.Config) {
+				folder := t.TempDir()
+				configure := func(_ int, cfg *mirror.Config) {
+					cfg.Folder = folder
 					cfg.Transport, cfg.Origins, cfg.PrivateOrigins = origin, []string{"a", "b"}, c.marked
-				})
+				}
+				m := cluster(t, 1, nil, configure)[0]
 				for _, s := range c.steps {
 					r := httptest.NewRequest(http.MethodGet, "/https/"+s.url, nil)
 					r.Header.Set("User-Agent", "pip/23.0")
 					if s.password != "" {
 						r.SetBasicAuth("joe", s.password)
 					}
-					w := all[0].record(r)
+					w := m.record(r)
 					if w.Code != s.want || (w.Code == http.StatusFound && !strings.Contains(w.Header().Get("Location"), "--mirror-private-origin=b;if-that-index-is-public")) {
 						t.Errorf("%+v: %d, %v, %s", s, w.Code, w.Header(), w.Body)
 					}
 					if forgets {
+						synctest.Wait() // for the probes
+						m.Close()
+						m.node.Close() // Its timers would fire all day, which is slow.
+						m.host.Close()
 						time.Sleep(25 * time.Hour) // bubble: that of the test
-						restart(0)
+						m = cluster(t, 1, nil, configure)[0]
 					}
 				}
 				synctest.Wait() // The mirror probes the origins after it has responded.
