@@ -7,9 +7,12 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/ostest"
 )
 
 func TestAbortResetsConnection(t *testing.T) {
+	ostest.SkipInWine(t, "the error of a reset that has arrived before the read")
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer resetOnPanic(w)
