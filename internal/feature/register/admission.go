@@ -163,7 +163,7 @@ func (m *Member) recover(ctx context.Context, name string, members []idspace.ID,
 // prepare, it needs no majority of those, but a reply from every member.
 func (r *Register) prepareAll(ctx context.Context) error {
 	sets, ballot := r.memberSets(r.known), &wire.Ballot{Number: r.highest, By: r.by}
-	answers, waiting := r.broadcast(ctx, sets, &wire.RegisterRequest{Name: r.name, Ballot: ballot, Members: wire.PackIDs(distinct(sets))})
+	answers, waiting := r.broadcast(ctx, sets, r.request(sets, ballot))
 	for range waiting {
 		switch a := <-answers; {
 		case errors.Is(a.err, ErrLost), errors.Is(a.err, errNoDatastore):

@@ -37,7 +37,7 @@ func (r *Register) SetMembers(ctx context.Context, members []idspace.ID) error {
 		return err
 	}
 	defer r.awaitAdvertised(ctx)
-	defer r.unlock()
+	defer r.turn.Unlock()
 	_, err = r.update(ctx, func(s *wire.RegisterState) error {
 		s.Next = wire.PackIDs(members)
 		return nil

@@ -126,7 +126,7 @@ func majorities(sets [][]idspace.ID, agreed map[idspace.ID]bool) bool {
 // has accepted the same ballot, and nil otherwise.
 func (r *Register) fastRead(ctx context.Context) *wire.RegisterState {
 	sets := r.memberSets(r.known)
-	answers, waiting := r.broadcast(ctx, sets, &wire.RegisterRequest{Name: r.name, Members: wire.PackIDs(distinct(sets))})
+	answers, waiting := r.broadcast(ctx, sets, r.request(sets, nil))
 	records, replied := make(map[idspace.ID]*wire.RegisterRecord), make(map[idspace.ID]bool)
 	began, giveUp, slow := time.Now(), (<-chan time.Time)(nil), time.Tick(slowRound)
 	for waiting > 0 {

@@ -89,7 +89,7 @@ func (r *Register) Read(ctx context.Context) (*wire.RegisterState, error) {
 		return nil, err
 	}
 	defer r.awaitAdvertised(ctx)
-	defer r.unlock()
+	defer r.turn.Unlock()
 	if s := r.fastRead(ctx); s != nil && r.checkAbsent(ctx) == nil {
 		return s, nil
 	}
@@ -109,7 +109,7 @@ func (r *Register) updateValue(ctx context.Context, f func(old []byte) ([]byte, 
 	if err := r.lock(ctx); err != nil {
 		return nil, err
 	}
-	defer r.unlock()
+	defer r.turn.Unlock()
 	return r.update(ctx, func(s *wire.RegisterState) (err error) {
 		s.Value, err = f(s.Value)
 		if err == nil && len(s.Value) > wire.MaxRegister {
@@ -125,8 +125,6 @@ func (r *Register) lock(ctx context.Context) error {
 	}
 	return nil
 }
-
-func (r *Register) unlock() { <-r.turn }
 
 // update is like change, but tags the edit with a random ID, so that it is applied at most once
 // across retries.
@@ -228,12 +226,17 @@ func backOff(ctx context.Context, try int) bool {
 	return job.Sleep(ctx, rand.N(limit)) && ctx.Err() == nil
 }
 
+// request returns a prepare request on behalf of the members of sets, or a read if ballot is nil.
+func (r *Register) request(sets [][]idspace.ID, ballot *wire.Ballot) *wire.RegisterRequest {
+	return &wire.RegisterRequest{Name: r.name, Ballot: ballot, Members: wire.PackIDs(distinct(sets))}
+}
+
 // lowestBallot makes a member create a record, and binds it to nothing.
 var lowestBallot = &wire.Ballot{By: make([]byte, idspace.Size)}
 
 // lowestPrepare returns a prepare request with lowestBallot, on behalf of the members of s.
 func (r *Register) lowestPrepare(s *wire.RegisterState) *wire.RegisterRequest {
-	return &wire.RegisterRequest{Name: r.name, Ballot: lowestBallot, Members: wire.PackIDs(distinct(r.memberSets(s)))}
+	return r.request(r.memberSets(s), lowestBallot)
 }
 
 // prepare returns the latest state, and a ballot that a quorum of its members has promised.
@@ -252,12 +255,12 @@ func (r *Register) prepare(ctx context.Context) (*wire.RegisterState, *wire.Ball
 		r.highest++
 		ballot := &wire.Ballot{Number: r.highest, By: r.by}
 		asked := r.memberSets(r.known)
-		err := r.poll(ctx, asked, &wire.RegisterRequest{Name: r.name, Ballot: ballot})
+		err := r.poll(ctx, asked, r.request(asked, ballot))
 		if err == nil && r.known == nil {
 			// A member may lose its disk before the others receive the request. The second request
 			// shows that a majority has held the promise at the same time.
 			if err = r.checkAbsent(ctx); err == nil {
-				err = r.poll(ctx, asked, &wire.RegisterRequest{Name: r.name, Ballot: ballot})
+				err = r.poll(ctx, asked, r.request(asked, ballot))
 			}
 		}
 		if !sameSets(asked, r.memberSets(r.known)) || compare(r.ballot, ballot) > 0 {
