@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
@@ -159,6 +160,8 @@ var errAlreadyApplied = errors.New("update already applied")
 // change runs CASPaxos rounds until a quorum accepts the state that edit produces.
 func (r *Register) change(ctx context.Context, edit func(*wire.RegisterState) error) (*wire.RegisterState, error) {
 	c := pendingChange{Register: r, edit: edit}
+	expiry := overlay.Expiry(ctx)
+	var reason error // of the latest round that has not failed for lack of time
 	for try := 0; ; try++ {
 		after, final, err := c.round(ctx)
 		switch {
@@ -175,6 +178,11 @@ func (r *Register) change(ctx context.Context, edit func(*wire.RegisterState) er
 		}
 		if try == 0 && !c.proposed && errors.Is(err, ErrNoQuorum) && !r.awaitOtherMembers(ctx) {
 			return nil, err
+		}
+		if !overlay.TimedOut(expiry, err) {
+			reason = err
+		} else if reason != nil {
+			err = fmt.Errorf("%w; before that: %v", err, reason)
 		}
 		if !backOff(ctx, try) {
 			return nil, fmt.Errorf("%w: %w", ErrIndeterminate, err)
