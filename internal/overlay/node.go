@@ -129,9 +129,7 @@ func (n *Node) StoreKey(part string) string {
 
 // Spawn runs f in the background until the node leaves or closes. If it already has, Spawn returns
 // false and does not run f.
-func (n *Node) Spawn(f func(context.Context)) bool {
-	return n.Jobs.Go(func() { f(n.Jobs.Context()) })
-}
+func (n *Node) Spawn(f func(context.Context)) bool { return n.Jobs.Spawn(f) }
 
 // GoWhenReady runs f in a goroutine of g once the node has joined, unless g stops first.
 func (n *Node) GoWhenReady(g *job.Group, f func(context.Context)) {

@@ -2,6 +2,7 @@ package overlay
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -44,6 +45,11 @@ func newBoundedStore(store datastore.Batching) *boundedStore {
 	s.waiting, s.stopWaiting = context.WithCancel(context.Background())
 	s.open, s.cancel = context.WithCancel(context.Background())
 	return s
+}
+
+// PutSynced writes an entry to the node's datastore, and makes it durable.
+func (n *Node) PutSynced(ctx context.Context, key datastore.Key, value []byte) error {
+	return errors.Join(n.Store.Put(ctx, key, value), n.Store.Sync(ctx, key))
 }
 
 // StopWaitingForStore limits all current and future waits for the datastore to StoreGrace, so that

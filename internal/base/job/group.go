@@ -41,6 +41,9 @@ func (g *Group) Go(f func()) bool {
 	return true
 }
 
+// Spawn is like Go, and passes the group's context to f.
+func (g *Group) Spawn(f func(context.Context)) bool { return g.Go(func() { f(g.ctx) }) }
+
 // Enter adds the calling goroutine to the group until it calls Leave. If the group is canceled, it
 // returns false and the caller must not call Leave.
 func (g *Group) Enter() bool {

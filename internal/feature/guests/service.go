@@ -93,7 +93,7 @@ func (s *Service) Start() {
 	}
 	if s.cfg.MaxObjects > 0 {
 		s.node.GoWhenReady(s.group, s.reconcile)
-		s.group.Go(func() { s.monitor(s.group.Context()) })
+		s.group.Spawn(s.monitor)
 	}
 }
 

@@ -8,9 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/protocol/env"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
@@ -35,7 +34,6 @@ const (
 // A checker reads the records that the other members have of this node's registers.
 type checker struct {
 	service *Service
-	self    idspace.ID
 	wake    job.Signal
 	rivaled sync.Map // the names of the registers that exist twice
 
@@ -44,15 +42,15 @@ type checker struct {
 	due     map[idspace.ID]bool     // nodes to check next
 }
 
-func newChecker(s *Service, self idspace.ID) *checker {
-	return &checker{service: s, self: self, wake: job.NewSignal(), members: make(map[string][]idspace.ID), due: make(map[idspace.ID]bool)}
+func newChecker(s *Service) *checker {
+	return &checker{service: s, wake: job.NewSignal(), members: make(map[string][]idspace.ID), due: make(map[idspace.ID]bool)}
 }
 
 // set records the members of the named register.
 func (c *checker) set(name string, members []idspace.ID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.members[name] = members; !slices.Contains(members, c.self) {
+	if c.members[name] = members; !slices.Contains(members, c.service.node.Self) {
 		delete(c.members, name)
 	}
 }
@@ -77,18 +75,13 @@ func (c *checker) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		var calls errgroup.Group
-		calls.SetLimit(maxConcurrentChecks)
-		for id, reads := range c.takeDue(all) {
-			calls.Go(func() error {
-				// A recovery that is just giving up ignores the first read.
-				if lost := c.check(ctx, id, reads); len(lost) > 0 && job.Sleep(ctx, recoveryTimeout+recoveryInterval) {
-					c.check(ctx, id, lost)
-				}
-				return nil
-			})
-		}
-		_ = calls.Wait() // always nil
+		reads := c.takeDue(all)
+		overlay.CallEach(slices.Collect(maps.Keys(reads)), maxConcurrentChecks, func(id idspace.ID) {
+			// A recovery that is just giving up ignores the first read.
+			if lost := c.check(ctx, id, reads[id]); len(lost) > 0 && job.Sleep(ctx, recoveryTimeout+recoveryInterval) {
+				c.check(ctx, id, lost)
+			}
+		})
 	}
 }
 
@@ -99,7 +92,7 @@ func (c *checker) takeDue(all bool) map[idspace.ID][]*wire.RegisterRequest {
 	reads := make(map[idspace.ID][]*wire.RegisterRequest)
 	for name, members := range c.members {
 		for _, id := range members {
-			if id != c.self && (all || c.due[id]) {
+			if id != c.service.node.Self && (all || c.due[id]) {
 				reads[id] = append(reads[id], &wire.RegisterRequest{Name: name, Members: wire.PackIDs(members)})
 			}
 		}

@@ -46,8 +46,8 @@ func parseClaim(value []byte) (c claim, err error) {
 
 // NamesLeader reports whether value belongs to a register that is used for leader election.
 func NamesLeader(value []byte) bool {
-	c, err := parseClaim(value)
-	return err == nil && c.Fence > 0
+	c, _ := parseClaim(value) // Another value yields no fence.
+	return c.Fence > 0
 }
 
 // observedClaim is the claim that a proposer has read last, and since when it has seen it.

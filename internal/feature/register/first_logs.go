@@ -3,7 +3,6 @@ package register
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -63,7 +62,7 @@ func (f *firstLogs) request(ctx context.Context, id idspace.ID, neighbors []idsp
 	})
 	f.logs[id] = l.registers
 	b, _ := json.Marshal(f.logs) // cannot fail for these types
-	if err := errors.Join(f.node.Store.Put(ctx, f.key, b), f.node.Store.Sync(ctx, f.key)); err != nil {
+	if err := f.node.PutSynced(ctx, f.key, b); err != nil {
 		logger.Debugw("cannot persist the neighbors' first vote logs", "error", err) // They serve until a restart.
 	}
 }

@@ -32,7 +32,7 @@ type Member struct {
 
 // openMember returns a Member with the registers in the datastore.
 func openMember(ctx context.Context, s *Service) (*Member, error) {
-	m := &Member{service: s, group: job.NewGroup(), disk: datastoreDisk{s.node.Store, datastore.NewKey(s.node.StoreKey("registers"))}, ads: newAdvertiser(s), checks: newChecker(s, s.node.Self)}
+	m := &Member{service: s, group: job.NewGroup(), disk: datastoreDisk{s.node.Store, datastore.NewKey(s.node.StoreKey("registers"))}, ads: newAdvertiser(s), checks: newChecker(s)}
 	m.acceptor = newAcceptor(m.disk)
 	m.votes = &votes{
 		service: s, group: m.group, wake: job.NewSignal(), first: openFirstLogs(ctx, s.node),

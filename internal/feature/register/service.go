@@ -201,11 +201,9 @@ func (s *Service) send(ctx context.Context, member idspace.ID, q *wire.RegisterR
 // introduce is an IntroduceFunc. Unlike send, it ends as soon as the overlay finds a member gone.
 // One that hangs costs the usual timeout of a message, but at most half of the caller's time.
 func (s *Service) introduce(ctx context.Context, members []idspace.ID, q *wire.RegisterRequest) {
-	timeout := overlay.DefaultTimeout
-	if deadline, ok := ctx.Deadline(); ok {
-		timeout = min(timeout, time.Until(deadline)/2)
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := s.node.WithTimeFraction(ctx, 0.5)
+	defer cancel()
+	ctx, cancel = context.WithTimeout(ctx, overlay.DefaultTimeout)
 	defer cancel()
 	var calls sync.WaitGroup
 	for _, id := range members {

@@ -72,10 +72,10 @@ func (s *Stack) openIdentity(ctx context.Context, overlay string) (err error) {
 }
 
 func (s *Stack) saveIdentity(ctx context.Context) error {
-	record, key := s.identity, s.identityKey(s.identity.ID)
+	record := s.identity
 	record.Seen = time.Now()
 	b, _ := json.Marshal(record) // cannot fail
-	return errors.Join(s.Overlay.Store.Put(ctx, key, b), s.Overlay.Store.Sync(ctx, key))
+	return s.Overlay.PutSynced(ctx, s.identityKey(record.ID), b)
 }
 
 // markRunning keeps other identities away from this one's data until the node stops.

@@ -33,7 +33,7 @@ func (s storedRoster) Save(b []byte) error {
 	if err := stamp(ctx, s.node, rosterFormats()); err != nil {
 		return err
 	}
-	return errors.Join(s.node.Store.Put(ctx, s.key(), b), s.node.Store.Sync(ctx, s.key()))
+	return s.node.PutSynced(ctx, s.key(), b)
 }
 
 // rosterFormats are the formats of a datastore that has had a roster. The higher version is on

@@ -96,7 +96,7 @@ func (s *Service) Start() {
 	s.SetWeigher(counterApp, func([]byte) int { return 0 }) // The limit on writers bounds a counter.
 	s.node.HandleMerge(counterApp, mergeCounters)
 	s.node.GoWhenReady(s.group, s.replicate)
-	s.group.Go(func() { s.writers.expire(s.group.Context()) })
+	s.group.Spawn(s.writers.expire)
 }
 
 // Joined reports that the node has become a member or a client, which it does again when it changes
