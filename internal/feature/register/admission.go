@@ -92,7 +92,7 @@ func (m *Member) isInUse(ctx context.Context, name string, members []idspace.ID)
 }
 
 func (m *Member) proposer(name string, members []idspace.ID) *Register {
-	r := New(name, members, m.service.send, func(f func(context.Context)) bool { return m.group.Go(func() { f(m.group.Context()) }) })
+	r := New(name, members, m.service.send, m.group.Spawn)
 	r.discover = m.service.discover
 	return r
 }
@@ -141,10 +141,10 @@ func (m *Member) recover(ctx context.Context, name string, members []idspace.ID,
 	}
 	_, err := r.Read(ctx)
 	r.highest, r.promised = r.highest+recoveryLead, nil
-	switch isMember := slices.Contains(distinct(r.memberSets(r.known)), m.service.node.Self); {
+	switch isMember := slices.Contains(distinct(r.knownSets()), m.service.node.Self); {
 	case err == nil && !isMember: // No round counts on this node, so a copy suffices.
 	case err == nil && r.known != nil:
-		_, err = r.change(ctx, func(*wire.RegisterState) error { return nil })
+		_, err = r.change(ctx, noEdit)
 	case voted:
 		err = cmp.Or(err, ErrNoQuorum)
 	case err == nil, errors.Is(err, ErrNoQuorum):
@@ -153,16 +153,17 @@ func (m *Member) recover(ctx context.Context, name string, members []idspace.ID,
 	if err != nil {
 		return err
 	}
-	q := &wire.RegisterRequest{Name: name, Ballot: cmp.Or(r.ballot, r.promised), State: r.known, Next: r.promised}
-	q.Members = wire.PackIDs(members)
-	_, err = m.vote(ctx, q)
+	_, err = m.vote(ctx, &wire.RegisterRequest{
+		Name: name, Members: wire.PackIDs(members),
+		Ballot: cmp.Or(r.ballot, r.promised), State: r.known, Next: r.promised,
+	})
 	return err
 }
 
 // prepareAll obtains a promise from all members that can vote, and learns the latest state. Unlike
 // prepare, it needs no majority of those, but a reply from every member.
 func (r *Register) prepareAll(ctx context.Context) error {
-	sets, ballot := r.memberSets(r.known), &wire.Ballot{Number: r.highest, By: r.by}
+	sets, ballot := r.knownSets(), &wire.Ballot{Number: r.highest, By: r.by}
 	answers, waiting := r.broadcast(ctx, sets, r.request(sets, ballot))
 	for range waiting {
 		switch a := <-answers; {

@@ -46,7 +46,7 @@ func (r *Register) SetMembers(ctx context.Context, members []idspace.ID) error {
 		return err
 	}
 	// A second, empty update completes the transition to the new members.
-	if _, err = r.update(ctx, func(*wire.RegisterState) error { return nil }); err != nil && !errors.Is(err, ErrIndeterminate) {
+	if _, err = r.update(ctx, noEdit); err != nil && !errors.Is(err, ErrIndeterminate) {
 		err = fmt.Errorf("%w: %w", ErrIndeterminate, err)
 	}
 	return err
@@ -207,7 +207,7 @@ func (r *Register) awaitOtherMembers(ctx context.Context) bool {
 
 // learnMembers is like Learn, and reports whether the members have changed.
 func (r *Register) learnMembers(record *wire.RegisterRecord) (changed bool) {
-	before := r.memberSets(r.known)
+	before := r.knownSets()
 	r.Learn(record)
-	return !sameSets(before, r.memberSets(r.known))
+	return !sameSets(before, r.knownSets())
 }

@@ -22,19 +22,36 @@ type response struct {
 
 // poll sends q to all members of sets. It returns nil once a majority of each set has agreed.
 func (r *Register) poll(ctx context.Context, sets [][]idspace.ID, q *wire.RegisterRequest) error {
-	q.Members = wire.PackIDs(distinct(sets))
-	answers, waiting := r.broadcast(ctx, sets, q)
 	// A member is eligible unless it has returned ErrUnfit.
 	agreed, eligible := make(map[idspace.ID]bool), make(map[idspace.ID]bool)
 	for _, member := range slices.Concat(sets...) {
 		eligible[member] = true
 	}
-	var errs []error
+	err := r.collect(ctx, sets, q, func(a response) (done, hurry bool) {
+		agreed[a.member] = a.err == nil
+		eligible[a.member] = !errors.Is(a.err, ErrUnfit)
+		// After a preemption, the next ballot may succeed without the unresponsive members.
+		return r.isQuorum(sets, agreed) || !r.isQuorum(sets, eligible), a.err == errPreempted
+	})
+	switch {
+	case r.isQuorum(sets, agreed):
+		return nil
+	case !r.isQuorum(sets, eligible):
+		return fmt.Errorf("%w: %w", ErrNoQuorum, err)
+	}
+	return err
+}
+
+// collect sends q to all members of sets, and passes their responses to judge until that is done.
+// Once judge has asked to hurry, collect waits for twice the time elapsed, and at least 10 ms. It
+// returns all failures.
+func (r *Register) collect(ctx context.Context, sets [][]idspace.ID, q *wire.RegisterRequest, judge func(response) (done, hurry bool)) (err error) {
+	answers, waiting := r.broadcast(ctx, sets, q)
 	began, giveUp, slow := time.Now(), (<-chan time.Time)(nil), time.Tick(slowRound)
 	for waiting > 0 {
 		select {
 		case <-giveUp:
-			return errors.Join(errs...)
+			return err
 		case <-slow:
 			r.rediscover()
 		case hint := <-r.hints:
@@ -43,32 +60,27 @@ func (r *Register) poll(ctx context.Context, sets [][]idspace.ID, q *wire.Regist
 			}
 		case a := <-answers:
 			waiting--
+			if a.err == nil {
+				r.Learn(a.reply.Record)
+				if a.reply.Refused {
+					a.err = errPreempted
+				}
+			}
 			if a.err != nil {
-				errs = append(errs, fmt.Errorf("%s: %w", a.member.Short(), a.err))
-				eligible[a.member] = !errors.Is(a.err, ErrUnfit)
-				if !r.isQuorum(sets, eligible) {
-					return fmt.Errorf("%w: %w", ErrNoQuorum, errors.Join(errs...))
-				}
-				continue
+				err = errors.Join(err, fmt.Errorf("%s: %w", a.member.Short(), a.err))
 			}
-			r.Learn(a.reply.Record)
-			if a.reply.Refused {
-				errs = append(errs, fmt.Errorf("%s: %w", a.member.Short(), errPreempted))
-				if giveUp == nil {
-					// Do not wait long for unresponsive members: the next ballot may succeed without them.
-					giveUp = time.After(stragglerTimeout(began))
-				}
-				continue
+			done, hurry := judge(a)
+			if done {
+				return err
 			}
-			agreed[a.member] = true
-			if r.isQuorum(sets, agreed) {
-				return nil
+			if hurry && giveUp == nil {
+				giveUp = time.After(max(2*time.Since(began), 10*time.Millisecond))
 			}
 		case <-ctx.Done():
-			return errors.Join(append(errs, ctx.Err())...)
+			return errors.Join(err, ctx.Err())
 		}
 	}
-	return errors.Join(errs...)
+	return err
 }
 
 // broadcast sends q once to each distinct member of sets, and returns the number of members. The
@@ -100,10 +112,12 @@ func distinct(sets [][]idspace.ID) []idspace.ID {
 
 // detached returns a context that has ctx's deadline but ignores its cancellation.
 func detached(ctx context.Context) (context.Context, context.CancelFunc) {
-	if until, ok := ctx.Deadline(); ok {
-		return context.WithDeadline(context.WithoutCancel(ctx), until)
+	until, ok := ctx.Deadline()
+	ctx = context.WithoutCancel(ctx)
+	if ok {
+		return context.WithDeadline(ctx, until)
 	}
-	return context.WithCancel(context.WithoutCancel(ctx))
+	return context.WithCancel(ctx)
 }
 
 // majorities reports whether agreed includes a majority of each set.
@@ -124,48 +138,22 @@ func majorities(sets [][]idspace.ID, agreed map[idspace.ID]bool) bool {
 
 // fastRead reads the members' records without starting a ballot. It returns the state if a quorum
 // has accepted the same ballot, and nil otherwise.
-func (r *Register) fastRead(ctx context.Context) *wire.RegisterState {
-	sets := r.memberSets(r.known)
-	answers, waiting := r.broadcast(ctx, sets, r.request(sets, nil))
+func (r *Register) fastRead(ctx context.Context) (s *wire.RegisterState) {
+	sets := r.knownSets()
 	records, replied := make(map[idspace.ID]*wire.RegisterRecord), make(map[idspace.ID]bool)
-	began, giveUp, slow := time.Now(), (<-chan time.Time)(nil), time.Tick(slowRound)
-	for waiting > 0 {
-		select {
-		case <-slow:
-			r.rediscover()
-		case hint := <-r.hints:
-			if r.learnMembers(hint) {
-				return nil
-			}
-		case a := <-answers:
-			waiting--
-			if a.err == nil {
-				records[a.member], replied[a.member] = a.reply.Record, true
-				r.Learn(a.reply.Record)
-			}
-		case <-giveUp:
-			return nil
-		case <-ctx.Done():
-			return nil
+	_ = r.collect(ctx, sets, r.request(sets, nil), func(a response) (done, hurry bool) { // A ballot follows a failure.
+		if a.err == nil {
+			records[a.member], replied[a.member] = a.reply.Record, true
+			s = r.committed(records)
 		}
-		if s := r.committed(records); s != nil {
-			return s
-		}
-		if giveUp == nil && r.isQuorum(sets, replied) {
-			// A quorum has replied but disagrees. Wait only briefly, because the other members may be dead.
-			giveUp = time.After(stragglerTimeout(began))
-		}
-	}
-	return nil
-}
-
-// stragglerTimeout returns how long to wait for further members when the replies so far are
-// inconclusive: twice the time elapsed, and at least 10 ms.
-func stragglerTimeout(began time.Time) time.Duration {
-	return max(2*time.Since(began), 10*time.Millisecond)
+		// If a quorum has replied but disagrees, the other members may be dead.
+		return s != nil, r.isQuorum(sets, replied)
+	})
+	return s
 }
 
 // committed returns the newest state in records if a quorum has accepted it, and nil otherwise.
+// records must not be empty.
 func (r *Register) committed(records map[idspace.ID]*wire.RegisterRecord) *wire.RegisterState {
 	var latest *wire.RegisterRecord
 	for _, record := range records { // unordered: finds the maximum
@@ -178,7 +166,7 @@ func (r *Register) committed(records map[idspace.ID]*wire.RegisterRecord) *wire.
 		same[member] = compare(record.Accepted, latest.Accepted) == 0
 	}
 	switch {
-	case compare(latest.GetAccepted(), r.ballot) < 0, !r.isQuorum(r.memberSets(latest.GetState()), same):
+	case compare(latest.Accepted, r.ballot) < 0, !r.isQuorum(r.memberSets(latest.State), same):
 		return nil
 	case latest.State == nil:
 		return &wire.RegisterState{Members: wire.PackIDs(r.initial)}

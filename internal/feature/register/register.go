@@ -94,7 +94,7 @@ func (r *Register) Read(ctx context.Context) (*wire.RegisterState, error) {
 	if s := r.fastRead(ctx); s != nil && r.checkAbsent(ctx) == nil {
 		return s, nil
 	}
-	return r.change(ctx, func(s *wire.RegisterState) error { return nil })
+	return r.change(ctx, noEdit)
 }
 
 // Update replaces the value with the result of f, which may be called several times. The returned
@@ -153,6 +153,8 @@ func (r *Register) update(ctx context.Context, edit func(*wire.RegisterState) er
 		return nil
 	})
 }
+
+func noEdit(*wire.RegisterState) error { return nil }
 
 // errAlreadyApplied reports that an earlier attempt applied the update.
 var errAlreadyApplied = errors.New("update already applied")
@@ -254,24 +256,26 @@ func (r *Register) prepare(ctx context.Context) (*wire.RegisterState, *wire.Ball
 		return r.known, b, nil
 	}
 	if r.highest == 0 { // Members are admitted more easily before any of them has made a promise.
-		if err := r.poll(ctx, r.memberSets(nil), r.lowestPrepare(nil)); err != nil {
+		q := r.lowestPrepare(nil)
+		if err := r.poll(ctx, r.memberSets(nil), q); err != nil {
 			return nil, nil, err
 		}
-		r.introduce(ctx, r.initial, r.lowestPrepare(nil))
+		r.introduce(ctx, r.initial, q)
 	}
 	for {
 		r.highest++
 		ballot := &wire.Ballot{Number: r.highest, By: r.by}
-		asked := r.memberSets(r.known)
-		err := r.poll(ctx, asked, r.request(asked, ballot))
+		asked := r.knownSets()
+		q := r.request(asked, ballot)
+		err := r.poll(ctx, asked, q)
 		if err == nil && r.known == nil {
 			// A member may lose its disk before the others receive the request. The second request
 			// shows that a majority has held the promise at the same time.
 			if err = r.checkAbsent(ctx); err == nil {
-				err = r.poll(ctx, asked, r.request(asked, ballot))
+				err = r.poll(ctx, asked, q)
 			}
 		}
-		if !sameSets(asked, r.memberSets(r.known)) || compare(r.ballot, ballot) > 0 {
+		if !sameSets(asked, r.knownSets()) || compare(r.ballot, ballot) > 0 {
 			continue // Retry: the members have changed, or a higher ballot has been accepted.
 		}
 		switch {
@@ -289,8 +293,10 @@ func (r *Register) prepare(ctx context.Context) (*wire.RegisterState, *wire.Ball
 // round also obtains a promise for the next ballot.
 func (r *Register) accept(ctx context.Context, ballot *wire.Ballot, before, after *wire.RegisterState) error {
 	next := &wire.Ballot{Number: ballot.Number + 1, By: r.by}
-	err := r.poll(ctx, append(r.memberSets(before), r.memberSets(after)...), &wire.RegisterRequest{Name: r.name, Ballot: ballot, State: after, Next: next})
-	if err != nil {
+	sets := append(r.memberSets(before), r.memberSets(after)...)
+	q := r.request(sets, ballot)
+	q.State, q.Next = after, next
+	if err := r.poll(ctx, sets, q); err != nil {
 		return err
 	}
 	r.known, r.ballot, r.promised, r.highest = after, ballot, next, max(r.highest, next.Number)
@@ -321,6 +327,8 @@ func (r *Register) memberSets(s *wire.RegisterState) [][]idspace.ID {
 	}
 	return [][]idspace.ID{wire.IDs(s.Members), wire.IDs(s.Next)}
 }
+
+func (r *Register) knownSets() [][]idspace.ID { return r.memberSets(r.known) }
 
 func sameSets(a, b [][]idspace.ID) bool {
 	return slices.EqualFunc(a, b, slices.Equal)
