@@ -150,7 +150,7 @@ func (r *Register) checkAbsent(ctx context.Context) error {
 		return nil
 	}
 	job.Sleep(ctx, discoverInterval)
-	return fmt.Errorf("the register is not created, because it may exist on nodes that do not respond: %v", cmp.Or(err, overlay.ErrUnknown))
+	return r.reasons.add(ctx, "the register is not created, because it may exist on nodes that do not respond", fmt.Errorf("%v", cmp.Or(err, overlay.ErrUnknown)))
 }
 
 // awaitAdvertised waits until other nodes can discover a register that has just been created.

@@ -67,7 +67,7 @@ func (r *Register) collect(ctx context.Context, sets [][]idspace.ID, q *wire.Reg
 				}
 			}
 			if a.err != nil {
-				err = errors.Join(err, fmt.Errorf("%s: %w", a.member.Short(), a.err))
+				err = errors.Join(err, r.reasons.add(ctx, a.member.Short(), a.err))
 			}
 			done, hurry := judge(a)
 			if done {

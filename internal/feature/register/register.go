@@ -12,7 +12,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
-	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/protocol/idspace"
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
@@ -55,6 +54,7 @@ type Register struct {
 	created atomic.Pointer[wire.RegisterState]
 
 	turn      job.Mutex           // serializes calls
+	reasons   reasons             // of the current call
 	unfound   bool                // Discover has found nothing, and no state has been accepted since
 	rootsOnly bool                // the next Discover asks only the roots
 	absentAt  time.Time           // when a lookup last ended as absent
@@ -74,7 +74,7 @@ type SpawnFunc func(func(context.Context)) bool
 // New returns a proposer for the named register. members is used only if the register does not
 // exist yet.
 func New(name string, members []idspace.ID, send SendFunc, spawn SpawnFunc) *Register {
-	r := &Register{name: name, by: make([]byte, idspace.Size), initial: members, send: send, spawn: spawn, isQuorum: majorities, turn: job.NewMutex()}
+	r := &Register{name: name, by: make([]byte, idspace.Size), initial: members, send: send, spawn: spawn, isQuorum: majorities, turn: job.NewMutex(), reasons: reasons{}}
 	r.introduce = func(context.Context, []idspace.ID, *wire.RegisterRequest) {}
 	r.hints = make(chan *wire.RegisterRecord, 2*wire.MaxMembers)
 	for i := range r.by {
@@ -124,6 +124,7 @@ func (r *Register) lock(ctx context.Context) error {
 	if err := r.turn.LockContext(ctx); err != nil {
 		return fmt.Errorf("%w: waiting for an earlier call: %w", ErrIndeterminate, err)
 	}
+	clear(r.reasons)
 	return nil
 }
 
@@ -162,8 +163,6 @@ var errAlreadyApplied = errors.New("update already applied")
 // change runs CASPaxos rounds until a quorum accepts the state that edit produces.
 func (r *Register) change(ctx context.Context, edit func(*wire.RegisterState) error) (*wire.RegisterState, error) {
 	c := pendingChange{Register: r, edit: edit}
-	expiry := overlay.Expiry(ctx)
-	var reason error // of the latest round that has not failed for lack of time
 	for try := 0; ; try++ {
 		after, final, err := c.round(ctx)
 		switch {
@@ -181,13 +180,8 @@ func (r *Register) change(ctx context.Context, edit func(*wire.RegisterState) er
 		if try == 0 && !c.proposed && errors.Is(err, ErrNoQuorum) && !r.awaitOtherMembers(ctx) {
 			return nil, err
 		}
-		if !overlay.TimedOut(expiry, err) {
-			reason = err
-		} else if reason != nil {
-			err = fmt.Errorf("%w; before that: %v", err, reason)
-		}
 		if !backOff(ctx, try) {
-			return nil, fmt.Errorf("%w: %w", ErrIndeterminate, err)
+			return nil, fmt.Errorf("%w: %w", ErrIndeterminate, r.reasons.explain(err))
 		}
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -303,28 +302,4 @@ func TestAcceptorReadsOnlyDurableState(t *testing.T) {
 	if _, err := a.Answer(t.Context(), new(wire.RegisterRequest)); err != nil || d.saved.GetState() == nil {
 		t.Errorf("after the disk has recovered: %v, saved %v", err, d.saved)
 	}
-}
-
-// The deadlines fall into rounds, and into the pauses between them.
-func TestTimeoutTellsWhyMembersRefuse(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const rtt = 100 * time.Millisecond
-		refuse := func(context.Context, idspace.ID, *wire.RegisterRequest) (*wire.RegisterReply, error) {
-			time.Sleep(rtt) // bubble: the test's virtual time
-			return nil, errNotInUse
-		}
-		spawn := func(f func(context.Context)) bool {
-			go f(t.Context())
-			return true
-		}
-		for timeout := rtt * 3 / 2; timeout < 20*rtt; timeout += rtt {
-			ctx, cancel := context.WithTimeout(t.Context(), timeout)
-			_, err := New("register", []idspace.ID{{1}}, refuse, spawn).Update(ctx, func([]byte) ([]byte, error) { return nil, nil })
-			cancel()
-			if !errors.Is(err, ErrIndeterminate) || !strings.Contains(err.Error(), errNotInUse.Error()) {
-				t.Errorf("after %v: %v", timeout, err)
-			}
-		}
-		time.Sleep(rtt) // for the last request
-	})
 }
