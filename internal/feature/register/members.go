@@ -136,6 +136,8 @@ func (r *Register) Discover(ctx context.Context) (found bool, err error) {
 	return !r.unfound, err
 }
 
+const notCreated = "the register is not created, because it may exist on nodes that do not respond"
+
 // checkAbsent fails if the proposer knows no state, and the register may exist on other members
 // than those that the caller has named.
 func (r *Register) checkAbsent(ctx context.Context) error {
@@ -150,7 +152,7 @@ func (r *Register) checkAbsent(ctx context.Context) error {
 		return nil
 	}
 	job.Sleep(ctx, discoverInterval)
-	return r.reasons.add(ctx, "the register is not created, because it may exist on nodes that do not respond", fmt.Errorf("%v", cmp.Or(err, overlay.ErrUnknown)))
+	return r.reasons.add(notCreated, fmt.Errorf("%v", cmp.Or(err, overlay.ErrUnknown)), false)
 }
 
 // awaitAdvertised waits until other nodes can discover a register that has just been created.

@@ -67,7 +67,11 @@ func (r *Register) collect(ctx context.Context, sets [][]idspace.ID, q *wire.Reg
 				}
 			}
 			if a.err != nil {
-				err = errors.Join(err, r.reasons.add(ctx, a.member.Short(), a.err))
+				// A request that has taken half of its time may have failed for lack of it. A remote
+				// handler also times out a few milliseconds early.
+				deadline, ok := ctx.Deadline()
+				late := ok && time.Until(deadline) < time.Since(began)+20*time.Millisecond
+				err = errors.Join(err, r.reasons.add(a.member.Short(), a.err, late))
 			}
 			done, hurry := judge(a)
 			if done {

@@ -1,23 +1,18 @@
 package register
 
 import (
-	"context"
 	"fmt"
 	"strings"
-	"time"
-
-	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
 // reasons holds the latest failure of each source, such as a member, during one call. The call's
 // last round often fails only for lack of time, which does not tell the user what to repair.
 type reasons map[string]string
 
-// add records err and returns it, prefixed with its source. Requests time out just before ctx's
-// deadline, so a failure at that time replaces no earlier one.
-func (r reasons) add(ctx context.Context, source string, err error) error {
+// add records err and returns it, prefixed with its source. A late failure replaces no earlier one.
+func (r reasons) add(source string, err error, late bool) error {
 	err = fmt.Errorf("%s: %w", source, err)
-	if deadline, ok := ctx.Deadline(); !ok || r[source] == "" || time.Until(deadline) > overlay.MaxDeadlineMargin {
+	if !late || r[source] == "" {
 		r[source] = err.Error()
 	}
 	return err

@@ -78,24 +78,57 @@ func TestTimeoutTellsWhyMembersRefuse(t *testing.T) {
 	})
 }
 
+// The last request times out as early as a remote handler can.
 func TestErrorHasOnlyLatestReasonOfItsCall(t *testing.T) {
+	for _, timeout := range []time.Duration{100 * time.Millisecond, time.Second, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			r := refusingMembers(t, 1, nil)
+			var requests atomic.Int32
+			r.send = func(ctx context.Context, _ idspace.ID, _ *wire.RegisterRequest) (*wire.RegisterReply, error) {
+				if n := requests.Add(1); n <= 3 {
+					return nil, fmt.Errorf("refusal %d", n)
+				}
+				job.Sleep(ctx, time.Until(overlay.Expiry(ctx))-10*time.Millisecond)
+				return nil, errors.New("remote handler: no time left")
+			}
+			for _, want := range [][]string{{"refusal 3"}, nil} {
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
+				_, err := r.Read(ctx)
+				cancel()
+				if got := regexp.MustCompile(`refusal \d`).FindAllString(fmt.Sprint(err), -1); !slices.Equal(got, want) {
+					t.Errorf("after %v: got %v, want the reasons %q", timeout, err, want)
+				}
+			}
+		})
+	}
+}
+
+func TestTimeoutOfCreationDoesNotDenyIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := refusingMembers(t, 1, nil)
-		var requests atomic.Int32
-		r.send = func(ctx context.Context, _ idspace.ID, _ *wire.RegisterRequest) (*wire.RegisterReply, error) {
-			if n := requests.Add(1); n <= 3 {
-				return nil, fmt.Errorf("refusal %d", n)
+		r.send = func(ctx context.Context, _ idspace.ID, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
+			if q.State != nil {
+				<-ctx.Done()
+				return nil, ctx.Err()
 			}
-			<-ctx.Done()
-			return nil, ctx.Err()
+			return &wire.RegisterReply{Record: &wire.RegisterRecord{Promised: q.Ballot}}, nil
 		}
-		for _, want := range [][]string{{"refusal 3"}, nil} {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			_, err := r.Read(ctx)
-			cancel()
-			if got := regexp.MustCompile(`refusal \d`).FindAllString(fmt.Sprint(err), -1); !slices.Equal(got, want) {
-				t.Errorf("got %v, want the reasons %q", err, want)
+		var lookups atomic.Int32
+		r.discover = func(context.Context, string, bool, func(*wire.RegisterRecord)) error {
+			if lookups.Add(1) == 1 {
+				return overlay.ErrUnknown
 			}
+			return overlay.ErrNotFound
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		proposed := false
+		_, err := r.Update(ctx, func([]byte) ([]byte, error) {
+			proposed = true
+			return nil, nil
+		})
+		if !proposed || !errors.Is(err, ErrIndeterminate) || strings.Contains(err.Error(), notCreated) {
+			t.Errorf("proposed: %v, error: %v", proposed, err)
 		}
 	})
 }

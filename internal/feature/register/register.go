@@ -199,6 +199,7 @@ func (c *pendingChange) round(ctx context.Context) (after *wire.RegisterState, f
 	if err != nil {
 		return nil, false, err
 	}
+	delete(c.reasons, notCreated) // The proposal may create it.
 	if len(before.Next) > 0 && ballot != c.committedBallot {
 		// Commit the pending membership change first: the new members may act alone only once a majority
 		// of the old members has accepted it.
