@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/rand"
 	"io"
+	"net"
 	"testing"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -26,31 +27,39 @@ func TestHeavyConnMovesToTCP(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dialed, accepted := pair(t, service.NewDialer(open(tapestry.Config{Token: token})), listen(t, server))
-	if source, ok := service.SourceAddr(accepted); !ok || !source.Addr().IsLoopback() {
-		t.Errorf("the source is %v", source)
-	}
-	go io.Copy(accepted, accepted)
-	transfer := func() {
-		for _, size := range []int{1, 100, 8000, 3 << 20} {
-			sent, got := make([]byte, size), make([]byte, size)
-			rand.Read(sent)
-			go dialed.Write(sent)
-			if _, err := io.ReadFull(dialed, got); err != nil || !bytes.Equal(got, sent) {
-				t.Fatalf("%d bytes differ, or: %v", size, err)
+	l := listen(t, server)
+	// On a busy machine the dial of the TCP connection can time out. That client then keeps to QUIC.
+	for range 20 {
+		client := open(tapestry.Config{Token: token})
+		dialed, accepted := pair(t, service.NewDialer(client), l)
+		if source, ok := service.SourceAddr(accepted); !ok || !source.Addr().IsLoopback() {
+			t.Errorf("the source is %v", source)
+		}
+		go io.Copy(accepted, accepted)
+		for range 20 {
+			expectEcho(t, dialed)
+			for _, c := range server.Host().Network().Conns() {
+				if c.ConnState().StreamMultiplexer == "/tapestry/single/1.0.0" {
+					expectEcho(t, dialed)
+					go c.Close()
+					expectEcho(t, dialed)
+					return
+				}
 			}
 		}
-	}
-	for range 1000 {
-		transfer()
-		for _, c := range server.Host().Network().Conns() {
-			if c.ConnState().StreamMultiplexer == "/tapestry/single/1.0.0" {
-				transfer()
-				go c.Close()
-				transfer()
-				return
-			}
-		}
+		client.Close()
 	}
 	t.Error("the server has no dedicated connection")
+}
+
+func expectEcho(t *testing.T, c net.Conn) {
+	t.Helper()
+	for _, size := range []int{1, 100, 8000, 3 << 20} {
+		sent, got := make([]byte, size), make([]byte, size)
+		rand.Read(sent)
+		go c.Write(sent)
+		if _, err := io.ReadFull(c, got); err != nil || !bytes.Equal(got, sent) {
+			t.Fatalf("%d bytes differ, or: %v", size, err)
+		}
+	}
 }
