@@ -50,6 +50,7 @@ covers invariants "${core[@]}" "${simulator[@]}"
 covers race_short "${library[@]}" "${transfer[@]}" "${mirror[@]}" service
 covers integration "${library[@]}" internal/test
 covers mirror "${mirror[@]}"
+covers large_core "${core[@]}" "${simulator[@]}"
 covers large "${core[@]}" "${simulator[@]}" "${library[@]}" "${transfer[@]}" "${folders[@]}" service delegated internal/test/regressions
 
 covers unprivileged internal/test .ci/checks/unprivileged
