@@ -94,7 +94,7 @@ func checkNoForeignStore(dir string) error {
 			return nil
 		}
 	}
-	entries, _ := os.ReadDir(filepath.Join(dir, storeDir)) // Opening the store reports any error.
+	entries, _ := os.ReadDir(StorePath(dir)) // Opening the store reports any error.
 	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !e.IsDir() }) {
 		return fmt.Errorf("state directory %s has no key, but files in %s, which may be another program's: "+
 			"choose another state directory, or move them away", dir, storeDir)
@@ -152,10 +152,7 @@ func OpenKey(dir string) (crypto.PrivKey, error) {
 	if hasRun(dir) {
 		logger.Warnw("the key is missing, so the node gets a new identity: publish again, or restore the key from a backup", "path", dir)
 	}
-	key, _, err = crypto.GenerateEd25519Key(rand.Reader)
-	if err != nil {
-		return nil, err
-	}
+	key, _, _ = crypto.GenerateEd25519Key(rand.Reader) // Fails only if the reader does.
 	b, err := crypto.MarshalPrivateKey(key)
 	if err != nil {
 		return nil, err
@@ -176,10 +173,7 @@ func OpenKey(dir string) (crypto.PrivKey, error) {
 
 // CreateKey is like ReadKey, but creates the state directory and the key if they are missing.
 func CreateKey(dir string) (crypto.PrivKey, error) {
-	if err := checkNoForeignStore(dir); err != nil {
-		return nil, err
-	}
-	if _, err := checkFormats(dir); err != nil {
+	if _, err := Check(dir); err != nil {
 		return nil, err
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {

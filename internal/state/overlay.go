@@ -79,7 +79,7 @@ type Overlay struct {
 // ReadOverlay returns the overlay that is saved in dir, without its secrets. The caller must call
 // Inspect, and check Damage unless it has the secrets from another source.
 func ReadOverlay(dir string) (o Overlay, err error) {
-	o = Overlay{dir: dir, signerKey: &signerKey{dir: dir}, Path: filepath.Join(dir, secretFile)}
+	o = Overlay{dir: dir, signerKey: &signerKey{dir: dir}, Path: SecretPath(dir)}
 	o.HasInfo, err = readJSON(filepath.Join(dir, OverlayFile), &o.OverlayInfo)
 	_, statErr := os.Stat(o.Path)
 	o.HasSecret = !errors.Is(statErr, fs.ErrNotExist) && !o.External
