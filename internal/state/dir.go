@@ -152,7 +152,8 @@ func OpenKey(dir string) (crypto.PrivKey, error) {
 	if hasRun(dir) {
 		logger.Warnw("the key is missing, so the node gets a new identity: publish again, or restore the key from a backup", "path", dir)
 	}
-	key, _, _ = crypto.GenerateEd25519Key(rand.Reader) // Fails only if the reader does.
+	// Generating fails only if the reader does, and this one cannot.
+	key, _, _ = crypto.GenerateEd25519Key(rand.Reader)
 	b, err := crypto.MarshalPrivateKey(key)
 	if err != nil {
 		return nil, err

@@ -125,7 +125,7 @@ func (v *Inventory) refresh() map[string]fileCopy {
 
 // excuseSigner removes the signer's key from missing unless the node's key is missing too.
 func (v *Inventory) excuseSigner(missing map[string]fileCopy) {
-	_, signer := missing[signerFile]
+	last, signer := missing[signerFile]
 	if _, key := missing[keyFile]; key || !signer {
 		v.signerGone = time.Time{}
 		return
@@ -133,7 +133,11 @@ func (v *Inventory) excuseSigner(missing map[string]fileCopy) {
 	delete(missing, signerFile)
 	if v.signerGone.IsZero() {
 		v.signerGone = time.Now()
-		logger.Warnw("signer.key is gone, so this host cannot invite or remove until the file is back", "dir", v.dir)
+		// A node that leaves its own overlay retires the key, which is no loss.
+		retired, _ := input.ReadBytes(filepath.Join(v.dir, signerFile+".old"), input.MaxKeyFile)
+		if !bytes.Equal(retired, last.data) {
+			logger.Warnw("signer.key is gone, so this host cannot invite or remove until the file is back", "dir", v.dir)
+		}
 	} else if time.Since(v.signerGone) > signerGrace {
 		delete(v.copies, signerFile)
 	}
