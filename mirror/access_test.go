@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	alice = "Basic alice"
+	alice = aliceBasic
 
 	ociManifest = `"schemaVersion":2,"mediaType":"application/vnd.oci.image.manifest.v1+json"`
 )
@@ -47,7 +47,7 @@ func blobURL(repo string, data []byte) string {
 // request sends a GET request, and returns the response even if the mirror cuts it off.
 func (m *machine) request(url, authorization string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(http.MethodGet, url, nil)
-	r.Header.Set("Authorization", authorization)
+	r.Header.Set("Authorization", loginAt(url, authorization))
 	return m.record(r)
 }
 

@@ -50,9 +50,6 @@ type Config struct {
 	// Other machines, as clients or peers, get content from a host on the loopback interface only if
 	// it is listed without a wildcard in its name, or is in Registries.
 	Origins []string
-	// PrivateOrigins lists hosts, in the form of Origins, that get the password of a request by URL
-	// although they do not ask for it with the status 401, or another origin has accepted it.
-	PrivateOrigins []string
 	// Hub is the URL of the model hub. A password in it is used like those in CredentialsFile. The
 	// files that are downloaded with it still count as private.
 	Hub string
@@ -138,9 +135,6 @@ func (cfg Config) normalize() (_ Config, hub *url.URL, err error) {
 	}
 	if cfg.Origins, err = hostPatterns(cfg.Origins); err != nil {
 		return cfg, nil, fmt.Errorf("origin %w", err)
-	}
-	if cfg.PrivateOrigins, err = hostPatterns(cfg.PrivateOrigins); err != nil {
-		return cfg, nil, fmt.Errorf("private origin %w", err)
 	}
 	if cfg.OutageTrust, err = hostPatterns(cfg.OutageTrust); err != nil {
 		return cfg, nil, fmt.Errorf("outage trust %w", err)

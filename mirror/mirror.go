@@ -70,7 +70,7 @@ func New(cfg Config) (*Mirror, error) {
 			Node: cfg.Node, Host: cfg.Host, App: App, Dir: cfg.Folder, MaxBytes: cfg.MaxBytes, Zone: cfg.Zone,
 			Shared: cfg.Shared, Meter: m.meter.forCache(), Limits: cfg.Limits,
 		},
-		Origin: cfg.origin(), Origins: cfg.Origins, PrivateOrigins: cfg.PrivateOrigins, Private: cfg.Private, TTL: cfg.Remember, Failed: m.meter.countFailure,
+		Origin: cfg.origin(), Origins: cfg.Origins, Private: cfg.Private, TTL: cfg.Remember, Failed: m.meter.countFailure,
 		OutageTrust: cfg.OutageTrust, Stale: m.meter.countStale, Hub: strings.ToLower(hubURL.Host),
 	}, registry.Parts)
 	if err != nil {

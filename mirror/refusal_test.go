@@ -26,7 +26,7 @@ func (m *machine) peek(url, authorization string) (w *httptest.ResponseRecorder)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	r := httptest.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	r.Header.Set("Authorization", authorization)
+	r.Header.Set("Authorization", loginAt(url, authorization))
 	return m.record(r)
 }
 

@@ -414,6 +414,7 @@ func (p puller) pullMissing(from http.RoundTripper, repo, ref string, present ma
 	}
 	if _, mirrored := from.(*machine); mirrored && (p.podman || p.lazy) {
 		s.base, s.repo = "http://127.0.0.1:5050", fakeHost+"/"+repo
+		s.password = loginAt("/v2/"+s.repo, p.password)
 	} else if mirrored {
 		s.base, s.query = "http://127.0.0.1:5050", "?ns="+fakeHost
 	}

@@ -142,7 +142,7 @@ func TestTokenRequestsDoNotGrowWithLayers(t *testing.T) {
 			time.Sleep(5 * time.Minute)
 			for _, data := range layers {
 				r := httptest.NewRequest(http.MethodHead, "http://127.0.0.1:5050"+blobURL(repo, data), nil)
-				r.Header.Set("Authorization", aliceBasic)
+				r.Header.Set("Authorization", loginAt(r.URL.Path, aliceBasic))
 				m.ServeHTTP(httptest.NewRecorder(), r)
 				time.Sleep(100 * time.Millisecond)
 			}

@@ -210,36 +210,6 @@ func TestURLAfterHeadCostsOneRequest(t *testing.T) {
 	}
 }
 
-// An anonymous 404 would make uv turn to a public package.
-func TestURLOutageLendsOnlySuccessesToPasswords(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		origin := newWeb()
-		origin.add("/open", webFile{size: 100, validator: "etag"})
-		origin.add("/closed", webFile{size: 100, validator: "etag", secret: "Authorization", password: "Basic eDp5"})
-		m := webCluster(t, 1, origin)[0]
-		password := http.Header{"Authorization": {"Basic eDp5"}}
-		m.fetch("GET", "/open", password)
-		m.fetch("GET", "/missing", nil)
-		m.fetch("GET", "/closed", password) // From now on, the mirror sends the password.
-		time.Sleep(time.Second)             // bubble: that of the test
-		origin.set(func() { origin.down = true })
-		for path, want := range map[string]int{"/open": http.StatusOK, "/closed": http.StatusOK, "/missing": http.StatusBadGateway} {
-			if got := m.fetch("GET", path, password); got.Code != want {
-				t.Errorf("%s: status %d, want %d", path, got.Code, want)
-			}
-		}
-		// A refusal ends that, even if it comes after the client has been served.
-		time.Sleep(2 * time.Minute) // bubble: that of the test
-		origin.set(func() { origin.down, origin.latency, origin.files["/open"].gone = false, 28*time.Second, true })
-		m.fetch("GET", "/open", password)
-		time.Sleep(10 * time.Second) // bubble: that of the test
-		origin.set(func() { origin.down = true })
-		if got := m.fetch("GET", "/open", password); got.Code == http.StatusOK {
-			t.Error("the file is served after a late refusal")
-		}
-	})
-}
-
 // A fleet may poll for a file until it appears.
 func TestURLThatAppearsLeavesOriginOnce(t *testing.T) {
 	bubble(t, func(t *testing.T) {

@@ -98,7 +98,7 @@ func (h *urlHistory) request(uri string) urlRequest {
 	set("Accept", "", "", "text/a")
 	set("Accept-Encoding", "", "gzip")
 	set("Cargo-Protocol", "", "", "version=1")
-	set("Authorization", "", "", "", "Basic of another origin")
+	set("Authorization", "", "", "", loginAt("/https/listed.example/", aliceBasic))
 	set(h.origin.files[uri].secret, "", "a", "a", "a", "b")
 	switch h.rng.IntN(12) {
 	case 0:

@@ -66,7 +66,7 @@ func TestRefusedClientWaitsOnceForCrashedHost(t *testing.T) {
 		var clients sync.WaitGroup
 		for _, name := range "abcdefghijklmnopqrstuvwxyz" {
 			clients.Go(func() {
-				got := all[0].fetch("GET", "/"+string(name), http.Header{"Authorization": {"Basic YW5uOnNlY3JldA=="}})
+				got := all[0].fetch("GET", "/"+string(name), http.Header{"Authorization": {loginAt(webPrefix+"/", aliceBasic)}})
 				if took := time.Since(began); got.Code != http.StatusTooManyRequests || took > 7*time.Second {
 					t.Errorf("status %d after %v", got.Code, took)
 				}

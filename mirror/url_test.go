@@ -11,7 +11,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -572,70 +571,6 @@ func TestPublicURLStaysPublic(t *testing.T) {
 				t.Errorf("%v gets the file in an outage", header)
 			}
 		}
-	})
-}
-
-func TestURLPasswordNeedsChallenge(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		origin := newWeb()
-		origin.add("/public", webFile{size: 10, validator: "etag"})
-		origin.add("/private", webFile{size: 10, validator: "etag", secret: "Authorization", password: "Basic secret"})
-		header := http.Header{"Authorization": {"Basic secret"}}
-		leaked := func() bool {
-			return slices.ContainsFunc(origin.requests, func(r *http.Request) bool { return r.Header.Get("Authorization") != "" })
-		}
-		all := webCluster(t, 3, origin)
-		checkBody(t, "public", all[0].fetch("GET", "/public", header), origin.current("/public"))
-		checkBody(t, "POST", all[0].fetch("POST", "/public", header), []byte("posted"))
-		if got := all[0].fetch("GET", "/hidden", header); got.Code != 404 || !strings.Contains(got.Body.String(), "--mirror-private-origin files.example") || leaked() {
-			t.Errorf("%d, %s; leaked: %t", got.Code, got.Body, leaked())
-		}
-		checkBody(t, "a POST with a challenge", all[1].fetch("POST", "/private", header), []byte("posted"))
-		checkBody(t, "private", all[0].fetch("GET", "/private", header), origin.current("/private"))
-		time.Sleep(10 * time.Second) // bubble: that of the test
-		origin.set(func() { origin.down, origin.requests = true, nil })
-		checkBody(t, "in an outage, at a host that was never asked", all[2].fetch("GET", "/private", header), origin.current("/private"))
-		if leaked() {
-			t.Error("that host has sent the password")
-		}
-		origin.set(func() { origin.down = false })
-		marked := webCluster(t, 1, origin, func(cfg *mirror.Config) { cfg.PrivateOrigins = []string{"files.example"} })[0]
-		if marked.fetch("GET", "/hidden", header); !leaked() {
-			t.Error("a marked origin has not got the password")
-		}
-	})
-}
-
-// Clients send a token only to its origin, unless a redirect keeps them at the mirror.
-func TestURLTokenNeedsNoChallenge(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		m := habit(func(w http.ResponseWriter, r *http.Request) {
-			switch {
-			case r.URL.Host == "listed.example":
-				w.Header().Set("Content-Type", "text/html")
-			case r.URL.Path == "/page":
-				sleep(r, time.Second) // The mirror must ask only once.
-				http.Redirect(w, r, "https://listed.example/", http.StatusFound)
-			default:
-				io.WriteString(w, r.Header.Get("Authorization"))
-			}
-		}).cluster(t, 1)[0]
-		for _, c := range []struct {
-			agent, authorization string
-			sent                 bool
-		}{{"npm/11", "Bearer a", true}, {"cargo/1.95", "a", true}, {"pnpm/10", "Basic a", true}, {"uv/0.9", "basic a", false}, {"", "Basic a", false}} {
-			header := http.Header{"User-Agent": {c.agent}, "Authorization": {c.authorization}}
-			if got := m.fetch("GET", "/f", header).Body.String(); (got == c.authorization) != c.sent {
-				t.Errorf("%v: the origin has seen %q", c, got)
-			}
-			began := time.Now()
-			if got := m.fetch("GET", "/page", header).Header().Get("Location"); (got == "https://listed.example/") != c.sent || time.Since(began) > time.Second {
-				t.Errorf("%v: redirected to %q after %v", c, got, time.Since(began))
-			}
-		}
-		npm := http.Header{"User-Agent": {"npm/11"}, "Authorization": {"Bearer a"}, "Pacote-Req-Type": {"tarball"}}
-		checkBody(t, "a package", m.fetch("GET", "/a/-/a-1.0.0.tgz", npm), []byte("Bearer a"))
-		checkBody(t, "a dependency by URL", m.fetch("GET", "/a-1.0.0.tgz", npm), nil)
 	})
 }
 

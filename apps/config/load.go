@@ -211,6 +211,9 @@ func Keys() []string { return table.With() }
 
 // checkKey returns an error unless key is the name of a setting.
 func checkKey(key string) error {
+	if key == privateOriginKey {
+		return fmt.Errorf("%s: %w", key, ErrPrivateOrigin)
+	}
 	if known := Keys(); !slices.Contains(known, key) {
 		return fmt.Errorf("unknown key %q (known: %s)", key, strings.Join(known, ", "))
 	}

@@ -21,6 +21,11 @@ import (
 // RegistriesKey is the key of a setting that has no flag and no environment variable.
 const RegistriesKey = "mirror_registries"
 
+const privateOriginKey = "mirror_private_origin"
+
+// ErrPrivateOrigin is the error for that former setting, whose users must change their clients.
+var ErrPrivateOrigin = errors.New("this setting no longer exists: remove it, and let each client name the origin in its login, as in HOST+USER:PASSWORD")
+
 // hostAndPort matches a host name or IP address with an optional port.
 var hostAndPort = regexp.MustCompile(`^([\w-][\w.-]*|\[[0-9A-Fa-f:.]+\])(:\d{1,5})?$`)
 
@@ -43,7 +48,6 @@ func (c Config) validateMirror() error {
 	}
 	errs.checkHostPatterns("mirror_origin", c.MirrorOrigin)
 	errs.checkHostPatterns("mirror_outage_trust", c.MirrorOutageTrust)
-	errs.checkHostPatterns("mirror_private_origin", c.MirrorPrivateOrigin)
 	for _, host := range c.MirrorHosts {
 		if !hostAndPort.MatchString(strings.TrimPrefix(host, "*.")) || strings.Contains(host, ":") {
 			errs.addf("mirror_hosts: %q: want a host name without a scheme or port, such as mirror.example.org", host)

@@ -69,16 +69,15 @@ type Config struct {
 	Mirror         string                 `key:"mirror" group:"Mirror" is:"access serves" help:"port on loopback, or host:port, at which to serve container images, models and packages (apt, pip, npm and others) to local clients, from the cache, nearby nodes or the origin"`
 	MirrorMaxBytes int64                  `key:"mirror_max_bytes" group:"Mirror" default:"20GiB" is:"size" help:"maximum size of the mirror's cache (default: 20GiB)"`
 	// See MirrorFloor.
-	MirrorMinFree       string        `key:"mirror_min_free" group:"Mirror" default:"auto" help:"disk space that the mirror leaves free, such as 15% or 5GiB; auto is the smaller of 20% and 10GiB (default: auto)"`
-	MirrorOrigin        []string      `key:"mirror_origin" group:"Mirror" is:"access" words:"origin origins" help:"server that the mirror may contact, such as docker.io or *.debian.org; repeatable (default: all registries and the hub)"`
-	MirrorShare         []string      `key:"mirror_share" group:"Mirror" is:"beside access" help:"additional directory of files named by their SHA-256 for the mirror to serve, such as containerd's blobs/sha256; repeatable"`
-	MirrorHub           string        `key:"mirror_hub" group:"Mirror" default:"https://huggingface.co" help:"URL of the model hub (default: https://huggingface.co)"`
-	MirrorHosts         []string      `key:"mirror_hosts" group:"Mirror" is:"access" help:"additional host name by which clients reach the mirror; repeatable (default: only IP addresses and local names)"`
-	MirrorPrivateOrigin []string      `key:"mirror_private_origin" group:"Mirror" is:"access" help:"package server that gets every password of the clients, even if it does not ask for it or another server has accepted it; repeatable"`
-	MirrorOutageTrust   []string      `key:"mirror_outage_trust" group:"Mirror" is:"access" help:"registry during whose outages any password can read its cached private images; needs a private overlay; repeatable"`
-	MirrorOffline       bool          `key:"mirror_offline" group:"Mirror" is:"access" help:"never contact a registry or hub; serve only what the overlay has"`
-	MirrorRemember      time.Duration `key:"mirror_remember" group:"Mirror" default:"24h" is:"access" help:"how long tags and access to private content stay valid while their origin is down (default: 24h)"`
-	MirrorCredentials   string        `key:"mirror_credentials" group:"Mirror" is:"path input access" help:"Docker config.json with the mirror's own credentials; every client of the mirror can then read what they can"`
+	MirrorMinFree     string        `key:"mirror_min_free" group:"Mirror" default:"auto" help:"disk space that the mirror leaves free, such as 15% or 5GiB; auto is the smaller of 20% and 10GiB (default: auto)"`
+	MirrorOrigin      []string      `key:"mirror_origin" group:"Mirror" is:"access" words:"origin origins" help:"server that the mirror may contact, such as docker.io or *.debian.org; repeatable (default: all registries and the hub)"`
+	MirrorShare       []string      `key:"mirror_share" group:"Mirror" is:"beside access" help:"additional directory of files named by their SHA-256 for the mirror to serve, such as containerd's blobs/sha256; repeatable"`
+	MirrorHub         string        `key:"mirror_hub" group:"Mirror" default:"https://huggingface.co" help:"URL of the model hub (default: https://huggingface.co)"`
+	MirrorHosts       []string      `key:"mirror_hosts" group:"Mirror" is:"access" help:"additional host name by which clients reach the mirror; repeatable (default: only IP addresses and local names)"`
+	MirrorOutageTrust []string      `key:"mirror_outage_trust" group:"Mirror" is:"access" help:"registry during whose outages any password can read its cached private images; needs a private overlay; repeatable"`
+	MirrorOffline     bool          `key:"mirror_offline" group:"Mirror" is:"access" help:"never contact a registry or hub; serve only what the overlay has"`
+	MirrorRemember    time.Duration `key:"mirror_remember" group:"Mirror" default:"24h" is:"access" help:"how long tags and access to private content stay valid while their origin is down (default: 24h)"`
+	MirrorCredentials string        `key:"mirror_credentials" group:"Mirror" is:"path input access" help:"Docker config.json with the mirror's own credentials; every client of the mirror can then read what they can"`
 	// MirrorRegistries holds connection settings by registry host. Only the config file can set it.
 	MirrorRegistries map[string]mirror.Registry `key:"mirror_registries" is:"access"`
 	Expose           []string                   `key:"expose" group:"Service" is:"reloads serves" help:"\"NAME=[HOST:]PORT [KEY=VALUE]...\": a TCP server to publish; the keys are the flags of tapestry expose; repeatable"`

@@ -16,6 +16,9 @@ func dropUnknown(set map[string]any) (names []string, _ error) {
 		if checkKey(key) == nil {
 			continue
 		}
+		if key == privateOriginKey {
+			return nil, fmt.Errorf("%s: %w", variableName(key), ErrPrivateOrigin)
+		}
 		if meant := intendedKey(key); meant != "" {
 			return nil, fmt.Errorf("unknown key %q: did you mean %s? If not, unset %s", key, variableName(meant), variableName(key))
 		}

@@ -219,7 +219,7 @@ func (p *podman) inspect(r *Report) error {
 		}
 	}
 	r.bypass(otherRegistries, "Podman needs each registry listed with --registry; the list is %s", strings.Join(requested, ", "))
-	r.note("Podman sends a registry's credentials to no mirror: private images bypass it until \"podman login --tls-verify=false %s/REGISTRY\"", p.Mirror)
+	r.note("Podman sends a registry's credentials to no mirror: private images bypass it until \"podman login --tls-verify=false -u REGISTRY+USER %s/REGISTRY\"", p.Mirror)
 	for _, name := range requested {
 		if !strings.ContainsAny(name, ":/") && !slices.Contains(PublicRegistries, name) {
 			r.note("before you pull from %s at a port that is not listed, list that with --registry too: Podman applies this table to it, and fails", name)

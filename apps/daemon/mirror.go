@@ -60,7 +60,7 @@ func mirrorConfig(cfg config.Config, access control.Access) (mirror.Config, erro
 		Folder: filepath.Join(cfg.State, mirrorDir), MaxBytes: cfg.MirrorMaxBytes, Shared: cfg.MirrorShare,
 		Origins: cfg.MirrorOrigin, Hub: cfg.MirrorHub, Registries: cfg.MirrorRegistries, CertDirs: certDirs,
 		CredentialsFile: cfg.MirrorCredentials, Hosts: cfg.MirrorHosts,
-		Offline: cfg.MirrorOffline, Remember: cfg.MirrorRemember, OutageTrust: cfg.MirrorOutageTrust, PrivateOrigins: cfg.MirrorPrivateOrigin,
+		Offline: cfg.MirrorOffline, Remember: cfg.MirrorRemember, OutageTrust: cfg.MirrorOutageTrust,
 		Private: len(access.By) > 0, // only a restart can change this
 	}, err
 }

@@ -305,7 +305,6 @@ func (f *fixture) settings(t *testing.T) config.Config {
 	flags := map[string]any{
 		"state": f.state, "socket": filepath.Join(sockets, "control.sock"), "listen": []string{"/ip4/127.0.0.1/tcp/0"}, "port_mapping": false,
 		"mirror": "127.0.0.1:0", "mirror_offline": true, "mirror_min_free": "0", "mirror_origin": []string{fixtureOrigin},
-		"mirror_private_origin": []string{fixtureOrigin},
 	}
 	if !f.since(3) {
 		flags["private"] = false
@@ -315,7 +314,7 @@ func (f *fixture) settings(t *testing.T) config.Config {
 
 func (f *fixture) checkRestriction(t *testing.T) {
 	cfg := f.settings(t)
-	cfg.MirrorOrigin, cfg.MirrorPrivateOrigin = nil, nil
+	cfg.MirrorOrigin = nil
 	d, err := daemon.Start(cfg, daemon.Options{Log: slog.New(slog.DiscardHandler)})
 	if err == nil {
 		d.Close()
@@ -450,7 +449,7 @@ func (f *fixture) checkMirror(t *testing.T, d *daemon.Daemon, client *control.Cl
 			request.Header.Set("Accept", "application/vnd.oci.image.manifest.v1+json")
 		}
 		if password != "" {
-			request.SetBasicAuth("user", password)
+			request.SetBasicAuth(strings.Replace(fixtureOrigin, ":", "__", 1)+"+user", password)
 		}
 		response := must(new(http.Transport).RoundTrip(request))(t)
 		defer response.Body.Close()

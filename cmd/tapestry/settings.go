@@ -26,6 +26,8 @@ func daemonFlags(flags *pflag.FlagSet) {
 			}
 		})
 	}
+	flags.Func("mirror-private-origin", "", func(string) error { return config.ErrPrivateOrigin })
+	flags.Lookup("mirror-private-origin").Hidden = true
 }
 
 // daemonConfig merges the flags of cmd with the environment, the config file and the defaults.

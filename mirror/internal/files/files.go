@@ -43,9 +43,10 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusForbidden)
 		return
 	}
+	client, _ := h.Gate.CredentialFor(from, origin.Credential{Authorization: r.Header.Get("Authorization")})
 	access := gate.Access{
 		Host: from.Host, Scope: from.Scheme + "://" + from.Host + from.EscapedPath(), Secret: from.RawQuery, // it may be a signature
-		Client: origin.Credential{Authorization: r.Header.Get("Authorization")}, UserAgent: r.UserAgent(), Remote: remote,
+		Client: client, UserAgent: r.UserAgent(), Remote: remote,
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Docker-Content-Digest", "sha256:"+d.String())

@@ -58,17 +58,18 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("Sec-Fetch-Site") != "" || r.Header.Get("Upgrade-Insecure-Requests") != "" {
 		r.Header.Del("Cookie") // A browser sends those of every server on the mirror's host.
 	}
-	if r.Header.Get("Authorization") == "" {
-		r.Header.Del("Authorization")
+	unnamed, ok := h.login(r, target)
+	if !ok {
+		refuseLogin(w, r)
+		return
 	}
-	links := links{gate: h.Gate, base: target, proxied: h.Proxy}
-	links.hasToken = r.Header.Get("Authorization") != "" && !urlcache.MayBeForOther(r)
+	links := links{gate: h.Gate, base: target, proxied: h.Proxy, hasToken: unnamed}
 	if f := formatFor(r, target); f != nil && !h.Proxy {
 		index := newIndexWriter(w, r, f, links)
 		defer index.finish()
 		w = index
 	}
-	if err := h.Gate.URLs.Serve(w, urlcache.Request{Request: r, Target: target, Proxied: h.Proxy, Remote: remote, CopyHeader: links.copyHeader}); err != nil {
+	if err := h.Gate.URLs.Serve(w, urlcache.Request{Request: r, Target: target, Remote: remote, CopyHeader: links.copyHeader}); err != nil {
 		h.Gate.Fail(w, r, target.Host, err, nil)
 	}
 }
@@ -105,7 +106,7 @@ type links struct {
 	gate    *gate.Gate
 	base    *url.URL
 	proxied bool // the client uses the origin's URLs
-	// hasToken means that the client has a credential that no origin must ask for. It would keep that
+	// hasToken means that the client has a credential that names no origin. It would keep that
 	// after a redirect within the mirror.
 	hasToken bool
 }

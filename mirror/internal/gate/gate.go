@@ -24,6 +24,7 @@ import (
 	"context"
 	"crypto/rand"
 	"math"
+	"net/url"
 	"path"
 	"path/filepath"
 	"slices"
@@ -55,8 +56,6 @@ type Config struct {
 	Origins []string
 	// Hub is the host of the model hub, which the operator has chosen.
 	Hub string
-	// PrivateOrigins lists those that get the password of a request by URL without asking for it.
-	PrivateOrigins []string
 	// Private means that peers are trusted with private content and believed about origins.
 	Private bool
 	// TTL is how long responses and private grants apply during an outage.
@@ -86,6 +85,8 @@ type Gate struct {
 	secret    string        // selects samples
 	staleLog  origin.LimitedLog
 	silence   origin.Silence
+
+	listsByName func(*url.URL) bool // origin.Config.Named
 
 	principals lru.Cache[principalKey, provenance.Principal]
 	public     *lru.TTLMap[publicKey, time.Time] // when an anonymous request succeeded
@@ -153,7 +154,8 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 	if cfg.Origin.Offline {
 		cfg.TTL = math.MaxInt64
 	}
-	cfg.Origin.Named = named(append([]string{cfg.Hub}, cfg.Origins...))
+	g.listsByName = named(append([]string{cfg.Hub}, cfg.Origins...))
+	cfg.Origin.Named = g.listsByName
 	cfg.Origin.LoopbackFile = filepath.Join(cfg.Cache.Dir, "loopback-names")
 	if g.Origin, err = origin.New(cfg.Origin); err != nil {
 		return nil, err

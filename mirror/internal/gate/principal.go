@@ -6,7 +6,6 @@ import (
 	"crypto/pbkdf2"
 	"crypto/sha256"
 	"encoding/hex"
-	"strings"
 
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
@@ -56,7 +55,7 @@ func (g *Gate) derive(ctx context.Context, host string, c origin.Credential) (pr
 		return p, nil
 	}
 	iterations := 1 // tokens are random
-	if strings.HasPrefix(strings.ToLower(c.Authorization), "basic ") {
+	if c.IsPassword() {
 		iterations = KDFIterations
 		if err := g.deriving.LockContext(ctx); err != nil {
 			return nobody, err

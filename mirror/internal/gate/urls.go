@@ -54,8 +54,6 @@ func matchesURL(patterns []string, u *url.URL) bool {
 	return false
 }
 
-func (g urlGate) GetsPasswords(u *url.URL) bool { return matchesURL(g.cfg.PrivateOrigins, u) }
-
 func (g urlGate) Identify(ctx context.Context, host, authorization string) (provenance.Principal, error) {
 	a := Access{Host: host, Client: origin.Credential{Authorization: authorization}}
 	if err := g.identify(ctx, a); err != nil {

@@ -33,6 +33,7 @@ const largeBodies = 8
 // Handler serves the clients of one hub.
 type Handler struct {
 	gate   *gate.Gate
+	base   *url.URL
 	url    string // without a trailing slash
 	host   string
 	own    origin.Credential
@@ -46,7 +47,7 @@ func New(g *gate.Gate, u *url.URL) *Handler {
 	bare := *u
 	bare.User = nil
 	return &Handler{
-		gate: g, url: strings.TrimRight(bare.String(), "/"), host: strings.ToLower(u.Host),
+		gate: g, base: &bare, url: strings.TrimRight(bare.String(), "/"), host: strings.ToLower(u.Host),
 		own: origin.Password(u.User.Username(), password), heads: newHeadCache(),
 		bodies: httpbody.NewBudget(largeBodies, maxRequestBody, time.Minute),
 	}
@@ -77,11 +78,13 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, h.host+gate.NotAnOrigin, http.StatusForbidden)
 		return
 	}
+	r = r.Clone(r.Context())
+	client, _ := h.gate.FilterAuthorization(h.base, r.Header)
 	q := &request{Handler: h, w: w, r: r, target: path, header: origin.ClientHeader(r)}
 	if r.URL.RawQuery != "" {
 		q.target += "?" + r.URL.RawQuery
 	}
-	q.access = gate.Access{Host: h.host, Scope: h.host + path, UserAgent: r.UserAgent(), Own: h.own, Client: origin.Credential{Authorization: r.Header.Get("Authorization")}}
+	q.access = gate.Access{Host: h.host, Scope: h.host + path, UserAgent: r.UserAgent(), Own: h.own, Client: client}
 	if q.resource, ok = parseResource(path, r.URL.RawQuery); ok {
 		q.access.Scope = h.host + "/" + q.resource.scope()
 		if files := (resource{kind: q.resource.kind, name: q.resource.name, verb: "resolve"}); q.resource.verb != files.verb {

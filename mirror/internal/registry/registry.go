@@ -81,22 +81,25 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case awaitsChallenge(r):
 		challenge(w, r)
 	default:
-		p := &pull{gate: h.Gate, w: w, r: r, access: gate.Access{Host: repo.Host, Scope: repo.Host + "/" + repo.Name, Repository: repo}}
-		if ns := r.URL.Query().Get("ns"); ns != "" {
-			w.Header().Set("OCI-Namespace", ns)
-		}
-		p.header = origin.ClientHeader(r)
-		p.access.Client, p.ownToken = credential(r)
-		p.access.Arrival = h.Gate.Origin.FromNow()
-		p.access.UserAgent, p.access.Remote = r.UserAgent(), remote
-		p.access.Unchallenged = unchallenged(r)
-		if isDocker(r) && repo.Host != "docker.io" && !r.URL.Query().Has("ns") {
-			p.access.Client = origin.Credential{} // it is for Docker Hub, whatever the image's name says
+		p := h.newPull(w, r, repo)
+		if ok := p.login(parts[1]); !ok {
+			refuseLogin(w)
+			return
 		}
 		if err := p.serve(parts[2], parts[3]); err != nil {
 			p.fail(err)
 		}
 	}
+}
+
+func (h Handler) newPull(w http.ResponseWriter, r *http.Request, repo origin.Repository) *pull {
+	if ns := r.URL.Query().Get("ns"); ns != "" {
+		w.Header().Set("OCI-Namespace", ns)
+	}
+	return &pull{gate: h.Gate, w: w, r: r, header: origin.ClientHeader(r), access: gate.Access{
+		Host: repo.Host, Scope: repo.Host + "/" + repo.Name, Repository: repo,
+		Arrival: h.Gate.Origin.FromNow(), UserAgent: r.UserAgent(), Remote: origin.IsRemote(r), Unchallenged: unchallenged(r),
+	}}
 }
 
 // parseRepository returns the repository that a client means. containerd names the registry in the

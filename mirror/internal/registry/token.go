@@ -86,6 +86,10 @@ func servePing(w http.ResponseWriter, r *http.Request) {
 		challenge(w, r)
 		return
 	}
+	if isUnnamedLogin(r) {
+		refuseLogin(w)
+		return
+	}
 	setChallenge(w.Header(), r)
 	w.Header().Set("Content-Type", "application/json")
 	io.WriteString(w, "{}")

@@ -41,7 +41,6 @@ func TestStandIns(t *testing.T) {
 		{"a refusal comes first at any age", outage{known: list(response("r", 403, old), b)}, "rb"},
 		{"an earlier refusal", outage{known: list(a, response("r", 403), b)}, "ab"},
 		{"a challenge", outage{known: list(response("r", 401))}, "r"},
-		{"a challenge for a withheld password", outage{known: list(response("r", 401), b), pinned: pin, withheld: true}, ""},
 		{"no-store hides all before it", outage{known: list(response("n", 0), b), pinned: pin}, ""},
 		{"a POST does not", outage{known: list(response("n", 0, volatile), b)}, "b"},
 		{"must-revalidate", outage{known: list(response("a", 200, strict), b)}, ""},
