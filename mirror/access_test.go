@@ -422,7 +422,7 @@ func TestSignInPageIsNoConsent(t *testing.T) {
 			} {
 				get := func(authorization string) (w *httptest.ResponseRecorder) {
 					w, q := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, c.url, nil)
-					q.Header.Set("Authorization", authorization)
+					q.Header.Set("Authorization", loginAt(c.url, authorization))
 					defer func() {
 						if r := recover(); r != nil && r != http.ErrAbortHandler {
 							panic(r)

@@ -46,10 +46,14 @@ type Config struct {
 	// An Offline mirror evicts nothing for it.
 	MinFree Floor
 	// Origins lists the hosts that the mirror may contact, such as "docker.io" or "*.example.org". If
-	// it is empty, the mirror may contact any registry, and the hub, but serves no plain files.
-	// Other machines, as clients or peers, get content from a host on the loopback interface only if
-	// it is listed without a wildcard in its name, or is in Registries.
+	// it is empty, the mirror serves no plain files, and contacts any registry and the hub, but only
+	// for clients that connect from a loopback address. Other machines, as clients or peers, get
+	// content from a host on the loopback interface only if it is listed without a wildcard in its
+	// name, or is in Registries.
 	Origins []string
+	// Exposed means that the mirror listens beyond the loopback interface. Every client then counts
+	// as another machine, and a host also counts as on that interface if its name resolves to it.
+	Exposed bool
 	// Hub is the URL of the model hub. A password in it is used like those in CredentialsFile. The
 	// files that are downloaded with it still count as private.
 	Hub string
@@ -178,6 +182,6 @@ func (cfg Config) origin() origin.Config {
 		registries[host] = origin.Registry(r)
 	}
 	return origin.Config{
-		Registries: registries, CredentialsFile: cfg.CredentialsFile, CertDirs: cfg.CertDirs, Offline: cfg.Offline, Transport: cfg.Transport,
+		Registries: registries, CredentialsFile: cfg.CredentialsFile, CertDirs: cfg.CertDirs, Exposed: cfg.Exposed, Offline: cfg.Offline, Transport: cfg.Transport,
 	}
 }

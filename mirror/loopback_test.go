@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -43,7 +44,7 @@ func TestLoopbackServesOnlyLocalClients(t *testing.T) {
 		{name: "wildcard, local", client: "127.0.0.1", origins: []string{"*", "*:*"}, served: true},
 		{name: "listed", client: "192.0.2.2", origins: []string{host}, served: true},
 		{name: "listed with any port", client: "192.0.2.2", origins: []string{"localhost:*"}, served: true},
-		{name: "configured", client: "192.0.2.2", registries: map[string]mirror.Registry{host: {}}, served: true},
+		{name: "configured", client: "192.0.2.2", origins: []string{"*:*"}, registries: map[string]mirror.Registry{host: {}}, served: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
@@ -58,13 +59,36 @@ func TestLoopbackServesOnlyLocalClients(t *testing.T) {
 				for _, path := range paths {
 					m.getFrom("127.0.0.1", path, nil) // It is cached then.
 					w := m.getFrom(c.client, path, c.header)
-					if served := w.Code == http.StatusOK; served != c.served || (!served && !strings.Contains(w.Body.String(), "mirror_registries: {'"+host+"': {}}")) {
+					if served := w.Code == http.StatusOK; served != c.served || (!served && !strings.Contains(w.Body.String(), "its operator can")) {
 						t.Errorf("%s: %d, %.200q", path, w.Code, w.Body)
 					}
 				}
 			})
 		})
 	}
+}
+
+func TestRemoteClientReachesOnlyListedOrigins(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		for _, exposed := range []bool{false, true} {
+			for _, origins := range [][]string{nil, {"docker.io"}, {"172.17.0.*:5000", "huggingface.co"}} {
+				var reached atomic.Bool
+				m := cluster(t, 1, nil, func(_ int, cfg *mirror.Config) {
+					cfg.Exposed, cfg.Origins = exposed, origins
+					cfg.Transport = habit(func(http.ResponseWriter, *http.Request) { reached.Store(true) })
+				})[0]
+				for _, client := range []string{"127.0.0.1", "192.0.2.2"} {
+					for _, path := range []string{"/v2/app/tags/list?ns=172.17.0.2:5000", "/hf/api/models/a/b"} {
+						m.getFrom(client, path, nil)
+						want := len(origins) == 2 || (origins == nil && !exposed && client == "127.0.0.1")
+						if reached.Swap(false) != want {
+							t.Errorf("exposed %t, origins %q: %s from %s reaches its origin: %t", exposed, origins, path, client, !want)
+						}
+					}
+				}
+			}
+		}
+	})
 }
 
 // A remote client knows a digest, and names a registry that is down, or claims to have everything.
@@ -78,7 +102,7 @@ func TestLoopbackContentIsNotPublic(t *testing.T) {
 			}
 			return resp, nil
 		}
-		m := cluster(t, 1, nil, func(_ int, cfg *mirror.Config) { cfg.Transport = origin })[0]
+		m := cluster(t, 1, nil, func(_ int, cfg *mirror.Config) { cfg.Transport, cfg.Origins = origin, []string{"*", "*:*"} })[0]
 		path := "/v2/app/blobs/" + blob + "?ns="
 		checkBody(t, "local", m.getFrom("127.0.0.1", path+"localhost:5000", nil), data)
 		for _, host := range []string{"down.example", "liar.example"} {

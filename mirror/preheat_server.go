@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -159,6 +160,10 @@ func (s *preheatServer) poll(msg preheatMessage) (PreheatResult, error) {
 		}
 		j.admit = s.chargeDownloads
 	}
+	name, _ := preheat.ParseName(msg.Name) // It has been validated.
+	if s.m.gate.Origin.IsLocal(cmp.Or(name.URL, name.Registry)) && !msg.Unpin {
+		return PreheatResult{}, origin.LoopbackError(name.Registry)
+	}
 	if s.busy() {
 		return PreheatResult{State: PreheatWaiting}, nil
 	}
@@ -183,7 +188,7 @@ func (s *preheatServer) busy() bool {
 func (s *preheatServer) start(id string, j *preheatJob) (PreheatResult, error) {
 	lease := time.NewTimer(preheatLease)
 	started := s.m.group.Go(func() {
-		ctx, cancel := context.WithCancel(origin.AsRemote(s.m.group.Context()))
+		ctx, cancel := context.WithCancel(s.m.group.Context())
 		var run sync.WaitGroup
 		run.Go(func() {
 			j.run(ctx, "; the caller's credentials are not sent to other nodes: give this node its own with --mirror-credentials")

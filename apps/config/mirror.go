@@ -3,6 +3,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"net"
 	"net/url"
 	"path"
 	"path/filepath"
@@ -54,6 +55,12 @@ func (c Config) validateMirror() error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// MirrorIsExposed reports whether the mirror listens beyond the loopback interface.
+func (c Config) MirrorIsExposed() bool {
+	host, _, err := net.SplitHostPort(c.Mirror)
+	return err == nil && !isLoopback(host)
 }
 
 func (p *problems) checkHostPatterns(key string, patterns []string) {

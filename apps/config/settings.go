@@ -70,7 +70,7 @@ type Config struct {
 	MirrorMaxBytes int64                  `key:"mirror_max_bytes" group:"Mirror" default:"20GiB" is:"size" help:"maximum size of the mirror's cache (default: 20GiB)"`
 	// See MirrorFloor.
 	MirrorMinFree     string        `key:"mirror_min_free" group:"Mirror" default:"auto" help:"disk space that the mirror leaves free, such as 15% or 5GiB; auto is the smaller of 20% and 10GiB (default: auto)"`
-	MirrorOrigin      []string      `key:"mirror_origin" group:"Mirror" is:"access" words:"origin origins" help:"server that the mirror may contact, such as docker.io or *.debian.org; repeatable (default: all registries and the hub)"`
+	MirrorOrigin      []string      `key:"mirror_origin" group:"Mirror" is:"access" words:"origin origins" help:"server that the mirror may contact, such as docker.io or *.debian.org; repeatable (default: all registries and the hub, or none if the mirror listens beyond loopback)"`
 	MirrorShare       []string      `key:"mirror_share" group:"Mirror" is:"beside access" help:"additional directory of files named by their SHA-256 for the mirror to serve, such as containerd's blobs/sha256; repeatable"`
 	MirrorHub         string        `key:"mirror_hub" group:"Mirror" default:"https://huggingface.co" help:"URL of the model hub (default: https://huggingface.co)"`
 	MirrorHosts       []string      `key:"mirror_hosts" group:"Mirror" is:"access" help:"additional host name by which clients reach the mirror; repeatable (default: only IP addresses and local names)"`

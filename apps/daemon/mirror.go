@@ -58,7 +58,7 @@ func mirrorConfig(cfg config.Config, access control.Access) (mirror.Config, erro
 	return mirror.Config{
 		Zone: cfg.Zone, MinFree: floor,
 		Folder: filepath.Join(cfg.State, mirrorDir), MaxBytes: cfg.MirrorMaxBytes, Shared: cfg.MirrorShare,
-		Origins: cfg.MirrorOrigin, Hub: cfg.MirrorHub, Registries: cfg.MirrorRegistries, CertDirs: certDirs,
+		Origins: cfg.MirrorOrigin, Exposed: cfg.MirrorIsExposed(), Hub: cfg.MirrorHub, Registries: cfg.MirrorRegistries, CertDirs: certDirs,
 		CredentialsFile: cfg.MirrorCredentials, Hosts: cfg.MirrorHosts,
 		Offline: cfg.MirrorOffline, Remember: cfg.MirrorRemember, OutageTrust: cfg.MirrorOutageTrust,
 		Private: len(access.By) > 0, // only a restart can change this
@@ -69,6 +69,10 @@ func mirrorConfig(cfg config.Config, access control.Access) (mirror.Config, erro
 func mirrorWarnings(cfg config.Config, access control.Access) (all []string) {
 	if cfg.Mirror == "" {
 		return nil
+	}
+	if cfg.MirrorIsExposed() && len(cfg.MirrorOrigin) == 0 && !cfg.MirrorOffline {
+		all = append(all, fmt.Sprintf("the mirror at %s listens beyond loopback, so it serves nothing until you list its registries, "+
+			"its hub and other servers with --mirror-origin", cfg.Mirror))
 	}
 	if len(cfg.MirrorShare) > 0 && len(access.By) == 0 {
 		all = append(all, fmt.Sprintf("the overlay is open, so anyone who joins it can read the files in --mirror-share %s, "+

@@ -45,7 +45,7 @@ func (p *plan) restrictions() (all []restriction) {
 	if len(cfg.Operator) > 0 {
 		add("revoked_file", pathValues(cfg.RevokedFile), "revoked nodes would be admitted again")
 	}
-	if cfg.Mirror != "" {
+	if cfg.Mirror != "" && !cfg.MirrorIsExposed() { // An exposed one contacts no origin without the list.
 		add("mirror_origin", cfg.MirrorOrigin, "the mirror would contact any origin")
 	}
 	if cfg.Proxy != "" {

@@ -128,7 +128,7 @@ check_values() {
 	deploy
 	deploy --set "existingSecret=$(new_secret),port=5051,ports.peer=4170,maxBytes=1Gi,remember=72h,service.enabled=true" \
 		--set credentialsSecret=alice,containerd.hostsDir=/etc/containerd/certs.d,priorityClassName=system-node-critical \
-		--set-json 'registries={"alias.test": {"upstream": "https://registry.test"}}'
+		--set-json 'registries={"alias.test": {"upstream": "https://registry.test"}}' --set 'origins={alias.test,private.test,registry.test}'
 	app=$(new_image private.test)
 	expect '^Completed.*"layers"' run_pod n2 registry.test/pause:1 "args: [wget, -qO-, '$url/${app%:*}/manifests/1']"
 	expect_pull_from origin n1 "$app"

@@ -31,7 +31,9 @@ cache:
   # The cache is the subdirectory NAMESPACE.RELEASE of this directory on each node.
   hostPath: /var/lib/tapestry-mirror
 
-# The only registries and hubs that the mirror may contact, such as docker.io. If empty, all.
+# The only registries and hubs that the mirror may contact, such as docker.io. If empty, all. With
+# service.enabled, an empty list stands for the hub, the keys of registries, and docker.io, gcr.io, ghcr.io,
+# mcr.microsoft.com, nvcr.io, public.ecr.aws, quay.io and registry.k8s.io. Others then bypass the mirror.
 origins: []
 # Settings by registry host: ca, cert, key, plain_http, insecure_skip_verify and upstream. Mount the
 # files with extraVolumes. For example: {registry.example.org: {ca: /certs/ca.crt}}

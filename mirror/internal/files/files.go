@@ -38,15 +38,14 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, from.Host+gate.NotAnOrigin, http.StatusForbidden)
 		return
 	}
-	remote := origin.IsRemote(r)
-	if err := h.Gate.Origin.CheckLoopback(from, remote); err != nil {
+	if err := h.Gate.Origin.CheckLoopback(r, from); err != nil {
 		http.Error(w, err.Error(), http.StatusForbidden)
 		return
 	}
 	client, _ := h.Gate.CredentialFor(from, origin.Credential{Authorization: r.Header.Get("Authorization")})
 	access := gate.Access{
 		Host: from.Host, Scope: from.Scheme + "://" + from.Host + from.EscapedPath(), Secret: from.RawQuery, // it may be a signature
-		Client: client, UserAgent: r.UserAgent(), Remote: remote,
+		Client: client, UserAgent: r.UserAgent(),
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Docker-Content-Digest", "sha256:"+d.String())

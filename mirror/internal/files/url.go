@@ -47,8 +47,7 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, advice, http.StatusForbidden)
 		return
 	}
-	remote := origin.IsRemote(r)
-	if err := h.Gate.Origin.CheckLoopback(target, remote); err != nil {
+	if err := h.Gate.Origin.CheckLoopback(r, target); err != nil {
 		refusals.Warnw("refusing a request", "reason", err)
 		http.Error(w, err.Error(), http.StatusForbidden)
 		return
@@ -69,7 +68,7 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer index.finish()
 		w = index
 	}
-	if err := h.Gate.URLs.Serve(w, urlcache.Request{Request: r, Target: target, Remote: remote, CopyHeader: links.copyHeader}); err != nil {
+	if err := h.Gate.URLs.Serve(w, urlcache.Request{Request: r, Target: target, CopyHeader: links.copyHeader}); err != nil {
 		h.Gate.Fail(w, r, target.Host, err, nil)
 	}
 }

@@ -139,9 +139,9 @@ func (r *request) stillPublic(ctx context.Context, c candidate) bool {
 }
 
 // reaches reports whether the client may reach the origin of a grant. What a registry on the
-// loopback interface gives to everyone is not for remote clients.
+// loopback interface gives to everyone is not for the clients of other origins, which may be remote.
 func (r *request) reaches(g provenance.Grant) bool {
-	return !r.Remote || !r.gate.Origin.IsLocal(g.Origin)
+	return !r.gate.Origin.IsLocal(g.Origin) || r.gate.Origin.IsLocal(r.originID())
 }
 
 // resumes reports whether a copy is left from a download of the same client, or of anyone if it is

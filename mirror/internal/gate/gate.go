@@ -24,6 +24,7 @@ import (
 	"context"
 	"crypto/rand"
 	"math"
+	"net/http"
 	"net/url"
 	"path"
 	"path/filepath"
@@ -52,7 +53,8 @@ type Config struct {
 	// Cache configures the cache. The gate sets its functions.
 	Cache  cache.Config
 	Origin origin.Config
-	// Origins lists patterns of the hosts that may be contacted. If it is empty, all may.
+	// Origins lists patterns of the hosts that may be contacted. If it is empty, all may, but only
+	// for clients on the loopback interface.
 	Origins []string
 	// Hub is the host of the model hub, which the operator has chosen.
 	Hub string
@@ -156,7 +158,6 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 	}
 	g.listsByName = named(append([]string{cfg.Hub}, cfg.Origins...))
 	cfg.Origin.Named = g.listsByName
-	cfg.Origin.LoopbackFile = filepath.Join(cfg.Cache.Dir, "loopback-names")
 	if g.Origin, err = origin.New(cfg.Origin); err != nil {
 		return nil, err
 	}
@@ -220,7 +221,17 @@ func (g *Gate) stored(d blobs.Digest) bool {
 }
 
 // Permits reports whether the mirror may contact host.
-func (g *Gate) Permits(host string) bool { return len(g.cfg.Origins) == 0 || g.Lists(host) }
+func (g *Gate) Permits(host string) bool { return g.permits(host, g.cfg.Origin.Exposed) }
+
+// PermitsClient reports whether the mirror may contact host for the client of r.
+func (g *Gate) PermitsClient(r *http.Request, host string) bool {
+	return g.permits(host, g.cfg.Origin.Exposed || origin.IsRemote(r))
+}
+
+func (g *Gate) permits(host string, remote bool) bool {
+	needsList := len(g.cfg.Origins) > 0 || (remote && !g.cfg.Origin.Offline)
+	return !needsList || g.Lists(host)
+}
 
 // Lists reports whether the operator has listed host as an origin.
 func (g *Gate) Lists(host string) bool { return matchesHost(g.cfg.Origins, host) }
@@ -240,8 +251,6 @@ type Access struct {
 	Host string
 	// UserAgent is that of the client, which determines how long it waits for the origin.
 	UserAgent string
-	// Remote is that of origin.Request.
-	Remote bool
 	// Scope names the unit of access control, such as a repository, uniquely among all origins. A
 	// refusal suspends its principal in the whole scope.
 	Scope string

@@ -81,7 +81,7 @@ func (g *Gate) Relay(w http.ResponseWriter, r *http.Request, a Access, q origin.
 			q.Header[name] = values
 		}
 	}
-	q.Method, q.Repository, q.Remote, q.Download = r.Method, a.Repository, a.Remote, true
+	q.Method, q.Repository, q.Download = r.Method, a.Repository, true
 	var resp *http.Response
 	a.Auxiliary = true
 	if _, err := g.negotiate(a, func(c origin.Credential) (err error) {

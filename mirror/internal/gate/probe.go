@@ -17,9 +17,9 @@ import (
 // checkKey has all that can change the outcome of a request for consent.
 type checkKey struct {
 	contentKey
-	url, header       string
-	remote, inherited bool
-	pulled            time.Time
+	url, header string
+	inherited   bool
+	pulled      time.Time
 }
 
 // startCheck asks the origin for its consent, unless the request or an identical one has already
@@ -29,7 +29,7 @@ func (r *request) startCheck() *call[Consent] {
 	defer r.mu.Unlock()
 	if r.check == nil || !r.check.join() {
 		fresh, reused := r.freshness()
-		key := checkKey{r.contentKey(r.Digest), r.URL, fmt.Sprint(r.Header), r.Remote, r.Consent != nil, r.pulled}
+		key := checkKey{r.contentKey(r.Digest), r.URL, fmt.Sprint(r.Header), r.Consent != nil, r.pulled}
 		r.check = r.gate.checks.join(r.gate, key, r.Host, 0, func(ctx context.Context) (consent Consent, err error) {
 			sent := time.Now()
 			credential, err := r.gate.negotiate(r.Access, func(c origin.Credential) (err error) {

@@ -87,7 +87,6 @@ var ErrStored = errors.New("stored response")
 type queryKey struct {
 	responses.Key
 	client origin.Credential
-	remote bool
 }
 
 type seriesKey struct {
@@ -119,7 +118,7 @@ func (g *Gate) resolve(ctx context.Context, q Query) (Result, error) {
 	if g.stale.Has(q.series()) {
 		staleAfter = 0
 	}
-	c := g.queries.join(g, queryKey{q.Key, q.Client, q.Remote}, q.Host, len(q.Key.Body), func(ctx context.Context) (Result, error) { return g.ask(ctx, q) })
+	c := g.queries.join(g, queryKey{q.Key, q.Client}, q.Host, len(q.Key.Body), func(ctx context.Context) (Result, error) { return g.ask(ctx, q) })
 	result, stale, err := c.await(ctx, staleAfter, recall)
 	if found && staleAfter > 0 && errors.Is(err, origin.ErrUnreachable) {
 		// Other requests have failed, but this one has not been sent.

@@ -138,7 +138,7 @@ func (r *request) originID() string {
 
 // originRequest returns a request for the content, without a method.
 func (r *request) originRequest(c origin.Credential) origin.Request {
-	return origin.Request{URL: r.URL, Header: r.Header, Credential: c, Repository: r.Repository, Remote: r.Remote}
+	return origin.Request{URL: r.URL, Header: r.Header, Credential: c, Repository: r.Repository}
 }
 
 func (r *request) grant(c Consent) provenance.Grant {

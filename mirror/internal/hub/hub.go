@@ -74,7 +74,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case !ok || !strings.HasPrefix(path, "/") || dotSegment.MatchString(r.URL.Path):
 		http.NotFound(w, r)
 		return
-	case !h.gate.Permits(h.host):
+	case !h.gate.PermitsClient(r, h.host):
 		http.Error(w, h.host+gate.NotAnOrigin, http.StatusForbidden)
 		return
 	}

@@ -26,8 +26,8 @@ type Config struct {
 	// Named reports whether the operator has listed the host of a URL without a wildcard. It is
 	// required for the requests of remote clients.
 	Named func(*url.URL) bool
-	// LoopbackFile, if set, persists the names that lead to the loopback interface.
-	LoopbackFile string
+	// Exposed means that any client may be a remote one.
+	Exposed bool
 	// Offline makes every request fail with errOffline.
 	Offline bool
 	// Transport, if not nil, replaces the built-in transports and their TLS settings.
@@ -44,9 +44,7 @@ type Client struct {
 	tokens           lru.Cache[tokenKey, *tokenStore]
 	challenges       *lru.TTLMap[Repository, string] // the latest WWW-Authenticate value, if any
 	localTLS         *lru.TTLMap[string, struct{}]   // loopback registries that turned out to use TLS
-	unresolved       *lru.TTLMap[string, struct{}]   // names whose lookup has taken over localLookupTimeout
-	loopback         *loopbackNames
-	serial           atomic.Uint64 // of the latest Freshness
+	serial           atomic.Uint64                   // of the latest Freshness
 	health           health
 	warnings         LimitedLog
 }
@@ -61,9 +59,7 @@ const (
 	maxTokens = 10_000
 	// challengeTTL is how long a registry's challenge is reused for new credentials.
 	challengeTTL = 10 * time.Minute
-	// localLookupTimeout is how long the lookup of a name for this machine may take.
-	localLookupTimeout = 500 * time.Millisecond
-	userAgent          = "tapestry-mirror"
+	userAgent    = "tapestry-mirror"
 )
 
 // New returns a client. It reports settings that are invalid or refer to unreadable files.
@@ -75,12 +71,7 @@ func New(cfg Config) (*Client, error) {
 		tokens:          lru.MustNew[tokenKey, *tokenStore](maxTokens),
 		challenges:      lru.NewTTLMap[Repository, string](maxTokens, challengeTTL),
 		localTLS:        lru.NewTTLMap[string, struct{}](maxHosts, challengeTTL),
-		unresolved:      lru.NewTTLMap[string, struct{}](maxHosts, challengeTTL),
 		health:          health{group: job.NewGroup(), hosts: lru.MustNew[string, *hostHealth](maxHosts)},
-	}
-	var err error
-	if c.loopback, err = loadLoopbackNames(cfg.LoopbackFile); err != nil {
-		return nil, err
 	}
 	for name, r := range cfg.Registries {
 		host, err := ParseHost(name)
@@ -126,8 +117,6 @@ type Request struct {
 	// Repository is set for a registry. URL is then one of its canonical URLs, and the client
 	// answers the registry's challenges.
 	Repository Repository
-	// Remote keeps the request off the loopback interface, except for named hosts. See IsRemote.
-	Remote bool
 	// StopAtRedirect makes a redirect to another host the response.
 	StopAtRedirect bool
 	// Download allows the origin minutes to begin its response, as a proxy cache may need.

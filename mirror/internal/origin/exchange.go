@@ -278,9 +278,10 @@ func (x *exchange) roundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A named server on the loopback interface may have its token service there too.
-	isNamedLocal := IsLoopback(x.target.Host) && !x.client.confines(x.target, x.request.Remote)
-	transport = confinedTransport{x.client, transport, x.request.Remote && !isNamedLocal}
+	// A server on the loopback interface may have its token service there too.
+	if !IsLoopback(x.target.Host) {
+		transport = confinedTransport{x.client, transport}
+	}
 	health := &x.client.health
 	if err := health.admit(r.Context(), r.URL, transport); err != nil {
 		return nil, err

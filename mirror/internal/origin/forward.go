@@ -38,8 +38,6 @@ type Forwarder struct {
 	Client *Client
 	// Identified presents the mirror's client certificate after all, for a request that only reads.
 	Identified bool
-	// Remote is that of Request.
-	Remote bool
 }
 
 // RoundTrip implements http.RoundTripper.
@@ -53,7 +51,7 @@ func (f Forwarder) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	r = r.Clone(r.Context())
 	f.Client.setUserAgent(r, extendUserAgent(r.Header))
-	return confinedTransport{f.Client, transport, f.Remote}.RoundTrip(r)
+	return confinedTransport{f.Client, transport}.RoundTrip(r)
 }
 
 // transport returns a transport for host without the mirror's client certificate.

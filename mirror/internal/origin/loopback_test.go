@@ -7,11 +7,8 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
 	"net/url"
-	"path/filepath"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 )
@@ -32,9 +29,9 @@ func TestLoopbackIsJudgedByAddress(t *testing.T) {
 		}
 	}))
 	defer server.Close()
-	do := func(q Request) func(*Client, bool) error {
-		return func(c *Client, remote bool) error {
-			q.Method, q.Remote = http.MethodGet, remote
+	do := func(q Request) func(*Client) error {
+		return func(c *Client) error {
+			q.Method = http.MethodGet
 			resp, err := c.Do(t.Context(), q)
 			if err == nil {
 				resp.Body.Close()
@@ -43,31 +40,27 @@ func TestLoopbackIsJudgedByAddress(t *testing.T) {
 		}
 	}
 	inner := &url.URL{Scheme: "http", Host: "inner.example:80"}
-	for name, send := range map[string]func(c *Client, remote bool) error{ // unordered: each has its own client
+	for name, send := range map[string]func(c *Client) error{ // unordered: each has its own client
 		"name":          do(Request{URL: inner.String()}),
 		"redirect":      do(Request{URL: "http://named.example/redirect"}),
 		"token service": do(Request{URL: "http://named.example/v2/app/manifests/1", Repository: Repository{"named.example", "app"}}),
-		"relay": func(c *Client, remote bool) error {
-			resp, err := Forwarder{Client: c, Remote: remote}.RoundTrip(&http.Request{URL: inner, Header: http.Header{}})
+		"relay": func(c *Client) error {
+			resp, err := Forwarder{Client: c}.RoundTrip(&http.Request{URL: inner, Header: http.Header{}})
 			if err == nil {
 				resp.Body.Close()
 			}
 			return err
 		},
-		"tunnel": func(c *Client, remote bool) error {
-			r := new(http.Request)
-			if remote {
-				r = r.WithContext(AsRemote(t.Context()))
-			}
-			conn, err := c.OpenTunnel(t.Context(), inner, r)
+		"tunnel": func(c *Client) error {
+			conn, err := c.OpenTunnel(t.Context(), inner, new(http.Request))
 			if err == nil {
 				conn.Close()
 			}
 			return err
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			c, err := New(Config{Named: func(u *url.URL) bool { return u.Host == "named.example" }})
+		for _, exposed := range []bool{true, false} {
+			c, err := New(Config{Exposed: exposed, Named: func(u *url.URL) bool { return u.Host == "named.example" }})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -77,67 +70,12 @@ func TestLoopbackIsJudgedByAddress(t *testing.T) {
 			c.defaultTransport.DialContext = func(ctx context.Context, network, _ string) (net.Conn, error) {
 				return dial(ctx, network, server.Listener.Addr().String())
 			}
-			for _, remote := range []bool{true, false, true} { // The last finds an idle connection.
-				reached.Store(false)
-				c.tokens.Remove(tokenKey{Repository{"named.example", "app"}, Credential{}.Fingerprint()})
-				err := send(c, remote)
-				_, refused := errors.AsType[loopbackError](err)
-				if refused != remote || Unavailable(err) || (remote && reached.Load()) || len(c.Failures()) > 0 {
-					t.Errorf("remote %t: got %v; reached: %t; failures: %v", remote, err, reached.Load(), c.Failures())
-				}
+			reached.Store(false)
+			err = send(c)
+			_, refused := errors.AsType[LoopbackError](err)
+			if refused != exposed || Unavailable(err) || (exposed && reached.Load()) || len(c.Failures()) > 0 {
+				t.Errorf("%s, exposed %t: got %v; reached: %t; failures: %v", name, exposed, err, reached.Load(), c.Failures())
 			}
-		})
-	}
-}
-
-func TestLoopbackNamesSurviveRestart(t *testing.T) {
-	cfg := Config{Named: func(*url.URL) bool { return false }, LoopbackFile: filepath.Join(t.TempDir(), "names")}
-	start := func() *Client {
-		c, err := New(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(c.Close)
-		c.defaultTransport.Proxy = nil
-		return c
-	}
-	for _, address := range []string{"127.0.0.1", "192.0.2.1", "::1"} {
-		a := netip.MustParseAddr(address)
-		ctx, err := start().confine(t.Context(), &url.URL{Scheme: "https", Host: "inner.example:5000"}, false)
-		if err == nil {
-			err = ctx.Value(dialCheckKey{}).(func(netip.Addr) error)(a)
-		}
-		if local := start().IsLocal("inner.example:5000/app"); err != nil || local != a.IsLoopback() {
-			t.Errorf("after dialing %s: local: %t, %v", a, local, err)
-		}
-	}
-}
-
-// Behind a proxy, DNS may drop the queries for outside names.
-func TestUnansweredLookupIsNotRepeated(t *testing.T) {
-	c, err := New(Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	usual := net.DefaultResolver
-	defer func() { net.DefaultResolver = usual }()
-	dialed := make(chan struct{})
-	noteDial := sync.OnceFunc(func() { close(dialed) })
-	for _, isRepeat := range []bool{false, true} {
-		net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			if isRepeat {
-				t.Error("the name is looked up again")
-			}
-			noteDial()
-			<-ctx.Done()
-			return nil, ctx.Err()
-		}}
-		if c.resolvesToLoopback(t.Context(), "outside.example") {
-			t.Error("a name without an address counts as loopback")
-		}
-		if c.unresolved.Has("outside.example") {
-			<-dialed // The lookup goes on in the background, and must have read its resolver.
 		}
 	}
 }

@@ -74,12 +74,11 @@ func (c *Client) OpenTunnel(ctx context.Context, target *url.URL, r *http.Reques
 	case ip.IsLinkLocalUnicast() || ip.IsUnspecified():
 		return nil, fmt.Errorf("refusing to connect to %s, which is on this machine or its link", target.Host)
 	}
-	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
-	defer cancel()
-	ctx, err := c.confine(ctx, target, IsRemote(r))
-	if err != nil {
+	if err := c.CheckLoopback(r, target); err != nil {
 		return nil, err
 	}
+	ctx, cancel := context.WithTimeout(c.confine(ctx, target), responseTimeout)
+	defer cancel()
 	via, err := c.proxyFor(target)
 	switch {
 	case err != nil:

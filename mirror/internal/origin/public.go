@@ -63,16 +63,16 @@ func (x *exchange) transportFor(r *http.Request) (http.RoundTripper, error) {
 	if proxy, _ := http.ProxyFromEnvironment(r); proxy == nil {
 		return x.client.publicTransport, nil
 	}
-	if resolvesTo(r.Context(), r.URL.Hostname(), isPrivate) {
+	if resolvesToPrivate(r.Context(), r.URL.Hostname()) {
 		return nil, ErrPrivateAddress
 	}
 	return x.client.defaultTransport, nil
 }
 
-// resolvesTo is the check for a name that a proxy dials. Only the proxy may be able to resolve it.
-func resolvesTo(ctx context.Context, name string, matches func(netip.Addr) bool) bool {
+// resolvesToPrivate is the check for a name that a proxy dials. Only the proxy may be able to resolve it.
+func resolvesToPrivate(ctx context.Context, name string) bool {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	addrs, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", name)
-	return slices.ContainsFunc(addrs, matches)
+	return slices.ContainsFunc(addrs, isPrivate)
 }

@@ -42,14 +42,15 @@ func newTransport(config *tls.Config) *http.Transport {
 }
 
 // checkDial keeps clients and origins from steering the mirror to a cloud's metadata service, and
-// applies the check in ctx.
+// from the loopback interface if ctx is confined.
 func checkDial(ctx context.Context, _, address string, _ syscall.RawConn) error {
 	a, _ := netip.ParseAddrPort(address) // The dialer has resolved the name.
 	if a.Addr().Unmap().IsLinkLocalUnicast() {
 		return errors.New("the mirror does not connect to link-local addresses")
 	}
-	if check, ok := ctx.Value(dialCheckKey{}).(func(netip.Addr) error); ok {
-		return check(a.Addr())
+	refusal, confined := ctx.Value(confinedKey{}).(LoopbackError)
+	if confined && (a.Addr().IsLoopback() || a.Addr().Unmap().IsUnspecified()) {
+		return refusal
 	}
 	return nil
 }

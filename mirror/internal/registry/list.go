@@ -16,7 +16,7 @@ import (
 func (p *pull) serveList(path string) error {
 	access := p.access
 	access.Auxiliary = true
-	q := origin.Request{Method: p.r.Method, URL: p.url(path), Header: p.accepting(p.r.Header), Repository: access.Repository, Remote: access.Remote}
+	q := origin.Request{Method: p.r.Method, URL: p.url(path), Header: p.accepting(p.r.Header), Repository: access.Repository}
 	result, err := p.gate.Resolve(p.r.Context(), gate.Query{
 		Access: access, Key: responses.Key{Method: q.Method, URL: q.URL},
 		Fetch: p.gate.Sender(q),

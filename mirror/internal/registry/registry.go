@@ -68,14 +68,13 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	repo, err := parseRepository(r.URL.Query().Get("ns"), parts[1])
-	remote := origin.IsRemote(r)
-	onLoopback := h.Gate.Origin.CheckLoopback(&url.URL{Scheme: "https", Host: repo.Host}, remote)
+	onLoopback := h.Gate.Origin.CheckLoopback(r, &url.URL{Scheme: "https", Host: repo.Host})
 	switch {
 	case err != nil:
 		writeError(w, http.StatusBadRequest, "NAME_INVALID", err.Error())
-	case !h.Gate.Permits(repo.Host):
+	case !h.Gate.PermitsClient(r, repo.Host):
 		// Clients fall back to the registry after a 404.
-		writeError(w, http.StatusNotFound, "NAME_UNKNOWN", repo.Host+" is not among the mirror's origins")
+		writeError(w, http.StatusNotFound, "NAME_UNKNOWN", gate.Unlisted(repo.Host))
 	case onLoopback != nil:
 		writeError(w, http.StatusNotFound, "NAME_UNKNOWN", onLoopback.Error())
 	case awaitsChallenge(r):
@@ -98,7 +97,7 @@ func (h Handler) newPull(w http.ResponseWriter, r *http.Request, repo origin.Rep
 	}
 	return &pull{gate: h.Gate, w: w, r: r, header: origin.ClientHeader(r), access: gate.Access{
 		Host: repo.Host, Scope: repo.Host + "/" + repo.Name, Repository: repo,
-		Arrival: h.Gate.Origin.FromNow(), UserAgent: r.UserAgent(), Remote: origin.IsRemote(r), Unchallenged: unchallenged(r),
+		Arrival: h.Gate.Origin.FromNow(), UserAgent: r.UserAgent(), Unchallenged: unchallenged(r),
 	}}
 }
 

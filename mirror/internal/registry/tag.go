@@ -54,7 +54,7 @@ func isManifestType(h http.Header) bool {
 // fetchTag resolves a tag at the origin. Registries count only GET against their rate limits, so it
 // uses HEAD, unless the client wants the manifest and no machine is likely to have it.
 func (p *pull) fetchTag(ctx context.Context, key responses.Key, c origin.Credential, wantManifest bool) (responses.Response, error) {
-	q := origin.Request{Method: http.MethodHead, URL: key.URL, Header: p.accepting(acceptManifests), Credential: c, Repository: p.access.Repository, Remote: p.access.Remote}
+	q := origin.Request{Method: http.MethodHead, URL: key.URL, Header: p.accepting(acceptManifests), Credential: c, Repository: p.access.Repository}
 	if !wantManifest || p.gate.Seen(ctx, p.access, key) {
 		r, err := p.gate.Send(ctx, q)
 		if _, ok := parseDigest(r.Header.Get("Docker-Content-Digest")); err == nil && ok {

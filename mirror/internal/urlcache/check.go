@@ -16,7 +16,7 @@ import (
 // originRequest returns a request with the given headers. Other hosts get no credentials.
 func (u *request) originRequest(header http.Header) origin.Request {
 	portable := func(name string) bool { return harmless.MatchString(name) || strings.HasPrefix(name, "If-") }
-	return origin.Request{Method: u.Method, URL: u.Target.String(), Header: header, Listed: u.cache.Gate.ListsURL, Portable: portable, Remote: u.Remote}
+	return origin.Request{Method: u.Method, URL: u.Target.String(), Header: header, Listed: u.cache.Gate.ListsURL, Portable: portable}
 }
 
 // validatorFor returns the response with which to make a request to target conditional, if any.

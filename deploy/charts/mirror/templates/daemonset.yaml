@@ -8,6 +8,13 @@
 {{- $minFree := dig "minFree" "16%" $v | toString }}
 {{- $content := "io.containerd.content.v1.content" }}
 {{- $metadata := "io.containerd.metadata.v1.bolt" }}
+{{- /* A mirror that listens on all addresses contacts only listed origins. */}}
+{{- $origins := $v.origins }}
+{{- if and $v.service.enabled (not $origins) (not $v.offline) }}
+{{- $public := list "docker.io" "gcr.io" "ghcr.io" "mcr.microsoft.com" "nvcr.io" "public.ecr.aws" "quay.io" "registry.k8s.io" }}
+{{- $hub := (urlParse ($v.hub | default "https://huggingface.co")).host }}
+{{- $origins = concat $public (list $hub) (keys (default dict $v.registries) | sortAlpha) | uniq }}
+{{- end }}
 {{- /* Empty variables are omitted. */}}
 {{- $env := dict
   "TAPESTRY_NETWORK" (and (not $v.joinSecret) .Release.Name)
@@ -24,7 +31,7 @@
   "TAPESTRY_MIRROR_MAX_BYTES" $maxBytes
   "TAPESTRY_MIRROR_MIN_FREE" $minFree
   "TAPESTRY_MIRROR_SHARE" (printf "/containerd/%s/blobs/sha256" $content)
-  "TAPESTRY_MIRROR_ORIGIN" (join "," $v.origins)
+  "TAPESTRY_MIRROR_ORIGIN" (join "," $origins)
   "TAPESTRY_MIRROR_HOSTS" (join "," $v.hosts)
   "TAPESTRY_MIRROR_HUB" $v.hub
   "TAPESTRY_MIRROR_REMEMBER" $v.remember
