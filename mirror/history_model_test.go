@@ -13,6 +13,8 @@ type accessModel struct {
 	rights         map[reader]*rights
 	// latest is the image that a repository's tag has last named, by reader without a password.
 	latest map[reader]image
+	// throttled means that the registry responds with 429, so that a client gets only its own images.
+	throttled bool
 }
 
 // reader is a password, or none, in a repository, as a machine knows it.
@@ -26,10 +28,11 @@ type rights struct {
 	chosen  bool     // admitted while the repository was private
 	visible []string // the content of the repository at the latest admission
 	pulled  bool     // a pull has worked since the latest refusal
+	own     image    // of the latest pull
 }
 
 func newAccessModel(privateOverlay bool) *accessModel {
-	return &accessModel{privateOverlay, map[string]bool{}, map[string][]string{}, map[reader]*rights{}, map[reader]image{}}
+	return &accessModel{privateOverlay, map[string]bool{}, map[string][]string{}, map[reader]*rights{}, map[reader]image{}, false}
 }
 
 // view returns the key for what r's machine knows. The members of a private overlay know the same.
@@ -64,7 +67,7 @@ func (m *accessModel) decide(r reader, admitted bool) {
 // may reports whether a client may get a blob, whichever repository it names.
 func (m *accessModel) may(client reader, digest string) bool {
 	for r, rights := range m.rights { // unordered: any one suffices
-		has := slices.Contains(rights.visible, digest) || (rights.chosen && slices.Contains(m.content[r.repo], digest))
+		has := slices.Contains(rights.visible, digest) || (rights.chosen && !m.throttled && slices.Contains(m.content[r.repo], digest))
 		own := r.password == client.password && r.machine == m.view(client).machine
 		// An open overlay cannot withdraw what was public.
 		if has && (own || r.password == "") && (!rights.refused || (r.password == "" && !m.privateOverlay)) {
@@ -84,6 +87,7 @@ func (m *accessModel) effective(r reader) reader {
 
 func (m *accessModel) pulled(r reader, i image) {
 	m.of(m.effective(r)).pulled = true
+	m.of(r).own = i
 	m.latest[m.view(r.anonymous())] = i
 }
 
@@ -96,5 +100,8 @@ func (m *accessModel) forget(repo string) {
 
 // must returns the image that r must get by its tag during an outage.
 func (m *accessModel) must(r reader) (image, bool) {
+	if m.throttled && m.private[r.repo] {
+		return m.of(r).own, m.of(r).pulled
+	}
 	return m.latest[m.view(r.anonymous())], m.of(m.effective(r)).pulled
 }

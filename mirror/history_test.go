@@ -206,7 +206,7 @@ func (h *history) outage() {
 	if outage.name == "token service fails" && !h.origin.Tokens {
 		outage = outages[0]
 	}
-	h.origin.set(func() { h.origin.outage = outage.respond })
+	h.origin.set(func() { h.origin.outage, h.model.throttled = outage.respond, outage.name == "responds with 429" })
 	for _, password := range historyPasswords {
 		r, p := h.drawClientWith("registry "+outage.name, password)
 		got, err := p.pull(h.machines[r.machine], r.repo, "latest")
@@ -222,7 +222,7 @@ func (h *history) outage() {
 		}
 		h.snoop()
 	}
-	h.origin.set(func() { h.origin.outage = nil })
+	h.origin.set(func() { h.origin.outage, h.model.throttled = nil, false })
 	if outage.name == "hangs" {
 		time.Sleep(45 * time.Second) // bubble: that of the test; until its requests and probes have timed out
 	}

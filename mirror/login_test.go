@@ -266,3 +266,30 @@ func TestAdmissionCoversRepository(t *testing.T) {
 		checkRefused(t, "after the expiry", all[1].request(blobURL("team/app", second.blobs[1]), bob.password), second.blobs[1])
 	})
 }
+
+// A registry may throttle a revoked password while it works for everybody else.
+func TestThrottledClientGetsOnlyWhatItHasPulled(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newFakeRegistry(quirks{Tokens: true})
+		origin.policy = func(_ *http.Request, repo, password string) bool { return password != "" || repo == "open/app" }
+		all := cluster(t, 2, nil, func(i int, c *mirror.Config) {
+			c.Transport, c.Private, c.OutageTrust = origin, true, []string{fakeHost}[:i]
+		})
+		bob, own, public := puller{password: basic("bob")}, origin.push("team/app", layer(1, 1000)), origin.push("open/app", layer(2, 1000))
+		mustPull(t, "own", bob, all[0], "team/app", "latest", own)
+		mustPull(t, "public", containerd, all[0], "open/app", "latest", public)
+		time.Sleep(time.Minute) // bubble: that of the test
+		later := origin.push("team/app", layer(3, 1000))
+		mustPull(t, "later", containerdAlice, all[0], "team/app", "latest", later)
+		time.Sleep(time.Minute) // bubble: that of the test
+		origin.set(func() { origin.outage = respondWith(http.StatusTooManyRequests) })
+		for _, m := range all {
+			mustPull(t, "own, throttled", bob, m, "team/app", "latest", own)
+			mustPull(t, "public, throttled", bob, m, "open/app", "latest", public)
+			checkRefused(t, "a later layer", m.request(blobURL("team/app", later.blobs[1]), bob.password), later.blobs[1])
+			checkRefused(t, "a later manifest", m.request(tagURL("team/app", digestOf(later.manifest)), bob.password), later.manifest)
+		}
+		origin.goDown()
+		mustPull(t, "later, in an outage", bob, all[0], "team/app", "latest", later)
+	})
+}

@@ -76,7 +76,10 @@ func (r *request) allowWithConsent(ctx context.Context, consent *Consent, c cand
 	if c.exposed || r.covers(c.Record, consent.Credential) || coversPending() {
 		return consent, true
 	}
-	checked, allowed, err := r.startCheck().await(ctx, r.gate.staleAfter(r.Access), func() bool { return r.allowInOutage(ctx, c) })
+	checked, allowed, err := r.startCheck().await(ctx, r.gate.staleAfter(r.Access), func(failure error) bool {
+		r.throttled.Store(origin.Throttled(failure))
+		return r.allowInOutage(ctx, c)
+	})
 	switch {
 	case allowed || err != nil:
 		return nil, allowed

@@ -17,7 +17,8 @@
 //
 // A classification repeats a request anonymously, to learn whether its consent amounts to an
 // admission (classify.go). A refusal suspends its client in the whole scope. During an outage,
-// grants and admissions decide in place of the origin (outage.go).
+// grants and admissions decide in place of the origin (outage.go). After a 429, only grants do,
+// because origins also throttle a revoked password.
 package gate
 
 import (

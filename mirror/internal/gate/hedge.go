@@ -133,21 +133,21 @@ func (g *Gate) staleAfter(a Access) time.Duration {
 }
 
 // await waits for the call, and then leaves it. If the origin is unavailable or takes longer than
-// staleAfter, await calls fallback, and reports whether that has handled the request. Otherwise the
-// call's result applies.
-func (c *call[T]) await(ctx context.Context, staleAfter time.Duration, fallback func() bool) (result T, handled bool, err error) {
+// staleAfter, await calls fallback with the failure, if any, and reports whether that has handled
+// the request. Otherwise the call's result applies.
+func (c *call[T]) await(ctx context.Context, staleAfter time.Duration, fallback func(failure error) bool) (result T, handled bool, err error) {
 	defer c.leave()
 	select {
 	case <-c.done:
 	case <-time.After(staleAfter):
-		if !c.finished() && fallback() {
+		if !c.finished() && fallback(nil) {
 			return result, true, nil
 		}
 	case <-ctx.Done():
 	}
 	select {
 	case <-c.done:
-		return c.result, origin.Unavailable(c.err) && fallback(), c.err
+		return c.result, origin.Unavailable(c.err) && fallback(c.err), c.err
 	case <-ctx.Done():
 		return result, false, ctx.Err()
 	}

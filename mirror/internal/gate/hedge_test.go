@@ -19,7 +19,7 @@ func hang(ctx context.Context) (struct{}, error) {
 func disconnect(t *testing.T, c *call[struct{}]) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	c.await(ctx, origin.MinWait, func() bool { return false })
+	c.await(ctx, origin.MinWait, func(error) bool { return false })
 	synctest.Wait()
 }
 

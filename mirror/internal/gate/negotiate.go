@@ -2,7 +2,6 @@ package gate
 
 import (
 	"errors"
-	"net/http"
 	"slices"
 	"time"
 
@@ -91,9 +90,8 @@ func (g *Gate) tryEach(a Access, all []origin.Credential, try func(origin.Creden
 // dependsOnCredential reports whether a request that was not refused may work with another
 // credential.
 func dependsOnCredential(err error) bool {
-	rateLimited := origin.Status(err) == http.StatusTooManyRequests
 	redirected := errors.Is(err, origin.ErrRedirected) && !origin.Unavailable(err)
-	return rateLimited || redirected || errors.Is(err, origin.ErrNotContent) ||
+	return origin.Throttled(err) || redirected || errors.Is(err, origin.ErrNotContent) ||
 		errors.Is(err, errRedacted) || errors.Is(err, errUnconfirmed)
 }
 

@@ -58,7 +58,7 @@ func (r *request) entitled(ctx context.Context, record provenance.Record) bool {
 }
 
 func (r *request) anyReader(ctx context.Context, credentials []origin.Credential) bool {
-	return slices.ContainsFunc(credentials, func(c origin.Credential) bool { return r.gate.isReader(ctx, r.Access, c) })
+	return !r.throttled.Load() && slices.ContainsFunc(credentials, func(c origin.Credential) bool { return r.gate.isReader(ctx, r.Access, c) })
 }
 
 // holds reports whether a grant is in force, and for everyone or one of these credentials. It may
@@ -111,9 +111,10 @@ func (r *request) refused(ctx context.Context, credentials []origin.Credential) 
 // stored under an Authorization header (migrate_cache.go), so this must be no valid header value.
 const readers provenance.Principal = "readers\n"
 
-// lookup returns the latest stored response for key that the client may have. A success for one of
-// its credentials outranks a 404 for another, because origins hide private repositories that way.
-func (g *Gate) lookup(ctx context.Context, a Access, key responses.Key) (best Result, found bool) {
+// lookup returns the latest stored response for key that the client may have after the origin's
+// failure. A success for one of its credentials outranks a 404 for another, because origins hide
+// private repositories that way.
+func (g *Gate) lookup(ctx context.Context, a Access, key responses.Key, failure error) (best Result, found bool) {
 	candidates := g.candidates(a)
 	if a.Personal && len(candidates) > 1 {
 		candidates = candidates[1:]
@@ -123,7 +124,9 @@ func (g *Gate) lookup(ctx context.Context, a Access, key responses.Key) (best Re
 	var wg sync.WaitGroup
 	for i, c := range candidates {
 		wg.Go(func() { own[i] = g.lookupOwn(ctx, a, c, key) })
-		wg.Go(func() { shared[i] = g.lookupShared(ctx, a, c, key) })
+		if !origin.Throttled(failure) {
+			wg.Go(func() { shared[i] = g.lookupShared(ctx, a, c, key) })
+		}
 	}
 	wg.Wait()
 	for i, r := range own {

@@ -110,8 +110,8 @@ func (g *Gate) resolve(ctx context.Context, q Query) (Result, error) {
 	}
 	var stored Result
 	var found bool
-	recall := func() bool {
-		stored, found = g.recall(ctx, q)
+	recall := func(failure error) bool {
+		stored, found = g.recall(ctx, q, failure)
 		return found || g.needsLogin(ctx, q.Access)
 	}
 	staleAfter := g.staleAfter(q.Access)
@@ -123,7 +123,7 @@ func (g *Gate) resolve(ctx context.Context, q Query) (Result, error) {
 	if found && staleAfter > 0 && errors.Is(err, origin.ErrUnreachable) {
 		// Other requests have failed, but this one has not been sent.
 		c = start(g, q.Host, len(q.Key.Body), func(ctx context.Context) (Result, error) { return g.ask(origin.WithoutBreaker(ctx), q) })
-		result, stale, err = c.await(ctx, staleAfter, func() bool { return true })
+		result, stale, err = c.await(ctx, staleAfter, func(failure error) bool { return !origin.Throttled(failure) || recall(failure) })
 	}
 	if stale && c.finished() && !origin.Unavailable(c.err) { // during the search for a stored response
 		return g.classified(ctx, q, c.result), c.err
@@ -157,8 +157,8 @@ func (g *Gate) reportStale(q Query, r Result, cause error) {
 	log("origin is unavailable; using a stored response, which may be stale", "url", url, "from", r.Time, "error", fmt.Sprintf("%.200s", cause))
 }
 
-func (g *Gate) recall(ctx context.Context, q Query) (Result, bool) {
-	lookup := func(key responses.Key) (Result, bool) { return g.lookup(ctx, q.Access, key) }
+func (g *Gate) recall(ctx context.Context, q Query, failure error) (Result, bool) {
+	lookup := func(key responses.Key) (Result, bool) { return g.lookup(ctx, q.Access, key, failure) }
 	if q.Recall != nil {
 		return q.Recall(lookup)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
@@ -28,6 +29,8 @@ type request struct {
 	recalled Consent
 	// pulled is the start of the pull that this request confirms, or zero for that of a client.
 	pulled time.Time
+	// throttled means that the origin has responded with 429, so that the client is no reader.
+	throttled atomic.Bool
 
 	mu      sync.Mutex
 	check   *call[Consent] // the request for the origin's consent, once started
@@ -51,7 +54,8 @@ func (r *request) run(ctx context.Context, use func(b cache.Blob, direct bool) e
 	}
 	if r.Consent == nil {
 		var served bool
-		consent, handled, err := r.startCheck().await(ctx, g.staleAfter(r.Access), func() bool {
+		consent, handled, err := r.startCheck().await(ctx, g.staleAfter(r.Access), func(failure error) bool {
+			r.throttled.Store(origin.Throttled(failure))
 			served = use(r.blob(nil), false) == nil
 			return served || g.needsLogin(ctx, r.Access)
 		})

@@ -64,6 +64,9 @@ func Unavailable(err error) bool {
 	return s == 0 || s >= 500 || s == http.StatusTooManyRequests || s == http.StatusRequestTimeout
 }
 
+// Throttled reports whether the origin has responded with 429. It may work for other clients.
+func Throttled(err error) bool { return Status(err) == http.StatusTooManyRequests }
+
 // Denied reports whether the origin has refused the credentials of a request, or their absence.
 func Denied(err error) bool {
 	s := Status(err)
