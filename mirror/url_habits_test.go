@@ -111,7 +111,7 @@ func TestURLOutlastsTargetOfRedirect(t *testing.T) {
 			if r.URL.Host == "files.example" {
 				http.Redirect(w, r, "https://cdn.example/f", http.StatusFound)
 			} else if w.Header().Set("Content-Length", "4"); status == http.StatusOK {
-				w.Header().Set("Content-Type", "text/plain")
+				w.Header().Set("Content-Type", "application/zip")
 				w.Write([]byte("text"))
 			} else {
 				w.WriteHeader(status)

@@ -121,6 +121,21 @@ func FreshnessAt(response http.Header, now time.Time) (age, lifetime time.Durati
 	return age, lifetime
 }
 
+// WithoutLifetime returns the headers of a response that a cache must check before each use.
+func WithoutLifetime(response http.Header) http.Header {
+	kept := []string{"no-cache"}
+	for _, name := range []string{"no-store", "no-transform", "private"} {
+		if hasDirective(response, name) {
+			kept = append(kept, name)
+		}
+	}
+	h := response.Clone()
+	h.Set("Cache-Control", strings.Join(kept, ", "))
+	h.Del("Expires")
+	h.Del("Age")
+	return h
+}
+
 // Satisfies reports whether a request accepts a stored response without validation. A client
 // cannot switch a shared cache off, so no-store only demands a validation.
 func Satisfies(request http.Header, age, lifetime time.Duration) bool {

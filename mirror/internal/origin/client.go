@@ -128,8 +128,9 @@ type Request struct {
 	Portable func(header string) bool
 	// Prepare, if not nil, may change the headers of the request, and of each redirected one.
 	Prepare func(*http.Request)
-	// Redirected, if not nil, is called with the first response if that is a redirect.
-	Redirected func(*http.Response)
+	// Follow, if not nil, is called if the first response is a redirect, and may keep it from being
+	// followed.
+	Follow func(next *http.Request) bool
 	// Begun, if not nil, is the first response of a Download.
 	Begun *http.Response
 	// Verify, if not nil, checks each response of a Download.

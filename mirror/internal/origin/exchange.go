@@ -178,8 +178,8 @@ func (x *exchange) checkRedirect(next *http.Request, via []*http.Request) error 
 	if len(via) >= maxRedirects {
 		return fmt.Errorf("stopped after %d redirects", maxRedirects)
 	}
-	if len(via) == 1 && x.request.Redirected != nil {
-		x.request.Redirected(next.Response)
+	if len(via) == 1 && x.request.Follow != nil && !x.request.Follow(next) {
+		return http.ErrUseLastResponse
 	}
 	first := via[0].URL
 	if x.request.StopAtRedirect && next.URL.Host != first.Host {

@@ -41,7 +41,7 @@ type reply struct {
 	err      error
 	asked    *representation // whose validator the request had
 	sent     time.Time
-	redirect *http.Response // the origin's own response, if that is one
+	redirect *http.Request // to which the origin's own response leads, if that is a redirect
 }
 
 // send sends the client's request with the given method, and with the best validator in place of
@@ -53,10 +53,15 @@ func (u *request) send(ctx context.Context, method string) reply {
 		q.Header = firstByte(u.Header)
 	}
 	q.Method, q.Download = method, true // The caller decides how long to wait.
-	q.Redirected = func(resp *http.Response) { r.redirect = resp }
+	q.Follow = func(next *http.Request) bool {
+		r.redirect = next
+		return !u.cache.documents.Has(targetOf(next))
+	}
 	q.Prepare = func(sent *http.Request) {
 		r.asked = nil
-		httpcache.CopyConditions(sent.Header, u.Header)
+		if targetOf(sent) != "" { // The client's copy may be that of another target.
+			httpcache.CopyConditions(sent.Header, nil)
+		}
 		if e, ok := u.validatorFor(targetOf(sent)); ok {
 			r.asked = &e
 			httpcache.SetCondition(sent.Header, cmp.Or(e.Validator, e.WeakTag), e.Header)
@@ -121,11 +126,10 @@ func (u *request) answer(r reply) error {
 		u.lost = true
 		return u.check(u.answer)
 	}
-	e := u.describeWhole(r)
-	if e.Target != "" && hasRelativeLinks(e.Header) { // The client must see the redirect to resolve them.
-		resp.Body.Close()
-		return u.passRedirect(r)
+	if targetOf(resp.Request) != "" && !r.isDownload() {
+		return u.passDocument(r)
 	}
+	e := u.describeWhole(r)
 	if latest := u.latest(); latest.mayValidate() && latest.hasBodyOf(e) && !u.lost { // The origin ignores conditions.
 		if u.serveConfirmed(latest, resp, sent) == nil {
 			resp.Body.Close()
@@ -139,6 +143,7 @@ func (u *request) answer(r reply) error {
 // latter is known only if the range is all of it.
 func (u *request) describeWhole(r reply) representation {
 	whole := u.describe(r.Response, r.sent)
+	whole.Ambiguous = u.isAmbiguous(whole)
 	if whole.Status != http.StatusPartialContent {
 		return whole
 	}
@@ -158,17 +163,6 @@ func (u *request) passThrough() error {
 	return u.relay()
 }
 
-// passRedirect lets the client follow the origin's redirect itself. A second request for that would
-// double the origin's delay.
-func (u *request) passRedirect(r reply) error {
-	u.cache.unshared.Put(u.name, struct{}{})
-	u.endTurn()
-	resp := &http.Response{StatusCode: r.redirect.StatusCode, Header: r.redirect.Header, Body: http.NoBody}
-	resp.Header.Del("Content-Length")
-	u.note(u.describe(resp, r.sent))
-	return u.stream(resp, nil)
-}
-
 // checkFailed responds after an unsuccessful check, unless that shows an outage.
 func (u *request) checkFailed(r reply) error {
 	err := r.err
@@ -176,9 +170,9 @@ func (u *request) checkFailed(r reply) error {
 	refusesHead := u.Method == http.MethodHead && responded && failure.Status < http.StatusBadGateway && failure.Status >= http.StatusInternalServerError
 	outage := origin.Unavailable(err) && !refusesHead && !errors.Is(err, origin.ErrPrivateAddress)
 	switch {
-	case outage && (len(u.known) > 0 || !errors.Is(err, origin.ErrRedirected)):
+	case outage && (u.hasStored() || r.redirect == nil):
 		return err
-	case r.redirect != nil && (!responded || errors.Is(err, origin.ErrRedirected)): // The client may fare better.
+	case r.redirect != nil: // The client may fare better.
 		return u.passRedirect(r)
 	case !responded:
 		return u.passThrough()
@@ -214,6 +208,7 @@ func (u *request) serveConfirmed(old representation, resp *http.Response, sent t
 		return origin.ErrUncacheable
 	}
 	e.Validator, e.WeakTag, e.Digest, e.peer = old.Validator, old.WeakTag, old.Digest, old.peer
+	e.Ambiguous = u.isAmbiguous(e)
 	if u.hasCredentials() {
 		u.CopyHeader(u.w.Header(), http.Header{"Set-Cookie": resp.Header["Set-Cookie"]})
 	}
@@ -222,9 +217,4 @@ func (u *request) serveConfirmed(old representation, resp *http.Response, sent t
 		u.cache.headers.Put(u.name, e)
 	}
 	return u.serveKnown(e, check)
-}
-
-func hasRelativeLinks(h http.Header) bool {
-	media := strings.ToLower(h.Get("Content-Type"))
-	return origin.IsWebPage(h) || strings.Contains(media, "mpegurl") || strings.Contains(media, "dash+xml")
 }

@@ -63,7 +63,8 @@ type situation struct {
 
 // decide returns the next step of a request.
 func decide(s situation) action {
-	usable := s.latest.hasBody() && !s.lost && !s.latest.borrowed && !s.latest.time.After(s.now)
+	usable := s.latest.hasBody() && !s.lost && !s.latest.borrowed && !s.latest.needsRedirect() && !s.latest.time.After(s.now)
+	sameTarget := s.latest.LinkVariant == s.latest.linkVariant(s.header)
 	// Peers have nothing to add to a copy here, unless it has been replaced, or cannot be checked.
 	held := usable && s.latest.Digest != "" && s.latest.peer.ID == ""
 	checkable := held && s.latest.canBeChecked()
@@ -76,7 +77,7 @@ func decide(s situation) action {
 		return serveStale
 	case usable && httpcache.Satisfies(s.header, s.latest.ageAt(s.now), s.latest.Lifetime):
 		return serveFresh
-	case usable && s.latest.time.After(s.arrived): // An earlier check may name a replaced version.
+	case usable && sameTarget && s.latest.time.After(s.arrived): // An earlier check may name a replaced version.
 		return serveChecked
 	case s.same && usable && s.latest.Digest != "": // An earlier version would not save the download.
 		return check

@@ -23,7 +23,7 @@ const (
 
 // treat chooses the treatment of a response with the given status, which e describes.
 func treat(r *http.Request, status int, e representation) treatment {
-	wanted, _ := httpcache.Evaluate(r, e.Header, e.Validator)
+	wanted, _ := e.evaluate(r)
 	switch {
 	case e.Status != http.StatusOK:
 		return noteStatus

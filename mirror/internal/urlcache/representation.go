@@ -4,8 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/url"
-	"regexp"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -21,7 +19,15 @@ type representation struct {
 	Status int         `json:"status"`
 	Header http.Header `json:"header,omitempty"`
 	// Target is where redirects to other hosts have led.
-	Target    string `json:"target,omitempty"`
+	Target string `json:"target,omitempty"`
+	// Signed means that the target's query was a signature, and Ambiguous that another target has had
+	// the same validators.
+	Signed    bool `json:"signed,omitempty"`
+	Ambiguous bool `json:"ambiguous,omitempty"`
+	// LinkVary is the Vary of the redirects, and LinkVariant the variant of them that has led there.
+	LinkVary    []string `json:"link_vary,omitempty"`
+	LinkVariant string   `json:"link_variant,omitempty"`
+
 	Validator string `json:"validator,omitempty"` // a strong one
 	WeakTag   string `json:"weak,omitempty"`
 	Variant   string `json:"variant,omitempty"`
@@ -45,21 +51,6 @@ type representation struct {
 
 const recordFormat = 1
 
-// signed matches a query that grants access, and differs from request to request.
-var signed = regexp.MustCompile(`(?i)(^|&)[\w-]*(sig|signature|token|expires)=`)
-
-// targetOf returns the Target for the response to r.
-func targetOf(r *http.Request) string {
-	if r == nil || r.Response == nil {
-		return ""
-	}
-	target := url.URL{Scheme: r.URL.Scheme, Host: r.URL.Host, Path: r.URL.Path, RawPath: r.URL.RawPath}
-	if !signed.MatchString(r.URL.RawQuery) {
-		target.RawQuery = r.URL.RawQuery
-	}
-	return target.String()
-}
-
 // describe returns the representation in the response to a request that was sent at time t.
 func (u *request) describe(resp *http.Response, t time.Time) representation {
 	if !httpcache.Storable(resp.Header) {
@@ -67,11 +58,15 @@ func (u *request) describe(resp *http.Response, t time.Time) representation {
 	}
 	e := representation{
 		Status: resp.StatusCode, Header: httpcache.EndToEnd(resp.Header), Target: targetOf(resp.Request), Size: resp.ContentLength, time: t, Credentialed: u.hasCredentials(), Format: recordFormat,
-		Validator: httpcache.Validator(resp.Header), WeakTag: httpcache.WeakTag(resp.Header), Variant: httpcache.Variant(u.whole, resp.Header),
+		Validator: httpcache.Validator(resp.Header), WeakTag: httpcache.WeakTag(resp.Header), Variant: httpcache.Variant(u.whole, resp.Header), Signed: isSigned(resp.Request),
 	}
 	if age, lifetime := httpcache.Freshness(resp.Header); e.Target == "" && !u.hasCredentials() && age < lifetime {
 		e.Age, e.Lifetime = age, lifetime
 	}
+	for r := resp.Request; r != nil && r.Response != nil; r = r.Response.Request {
+		e.LinkVary = append(e.LinkVary, r.Response.Header["Vary"]...)
+	}
+	e.LinkVariant = e.linkVariant(u.whole)
 	e.Header.Del("Content-Length")
 	e.Header.Del("Set-Cookie")
 	return e
@@ -127,7 +122,7 @@ func (e representation) hasBodyOf(current representation) bool {
 // host has the body, a second request follows, which doubles the delay of a slow origin.
 func (e representation) mayValidate() bool {
 	mayBeStored := e.Digest != "" || (e.isFollowable() && !e.slow)
-	return e.hasBody() && mayBeStored && e.canBeChecked() && (!e.borrowed || httpcache.Impersonal(e.Header))
+	return e.hasBody() && mayBeStored && e.canBeChecked() && !e.needsRedirect() && (!e.borrowed || httpcache.Impersonal(e.Header))
 }
 
 func decode(r responses.Response) (e representation, ok bool) {
