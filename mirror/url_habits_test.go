@@ -270,3 +270,28 @@ func TestURLThatIsNotCached(t *testing.T) {
 		}
 	})
 }
+
+func TestURLGetsLatestHeaders(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		var version string
+		m := habit(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Cache-Control", "max-age=5")
+			w.Header().Set("Link", version)
+			w.Header().Set("Content-Disposition", version)
+			w.Header().Set("Etag", strings.Trim(r.URL.Path, "/"))
+			if r.Header.Get("If-None-Match") == "checked" {
+				w.WriteHeader(http.StatusNotModified)
+			} else {
+				w.Header().Set("Content-Length", "0")
+			}
+		}).cluster(t, 1)[0]
+		for _, version = range []string{"1", "2"} {
+			for _, path := range []string{"/checked", "/checked", "/ignored", "/ignored", "/", "/"} {
+				if h := m.fetch("GET", path, nil).Header(); h.Get("Link") != version || h.Get("Content-Disposition") != version {
+					t.Errorf("%s, version %s: %v", path, version, h)
+				}
+			}
+			time.Sleep(10 * time.Second) // bubble: that of the test
+		}
+	})
+}

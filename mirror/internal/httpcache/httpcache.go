@@ -193,13 +193,17 @@ func SetCondition(request http.Header, validator string, stored http.Header) {
 	}
 }
 
-// Update returns the headers of a stored response after a validation.
+// ofBody are the headers that belong to the stored bytes. A 304 may have the entity tag of another
+// content coding.
+var ofBody = []string{"Content-Encoding", "Content-Length", "Content-Range", "Etag"}
+
+// Update returns the headers of a stored response after a validation (RFC 9111, section 3.2).
 func Update(stored, validation http.Header) http.Header {
 	updated := stored.Clone()
 	updated.Del("Age")
 	updated.Del("Date")
 	for name, values := range validation {
-		if !strings.HasPrefix(name, "Content-") && name != "Etag" && name != "Last-Modified" {
+		if !slices.Contains(ofBody, name) {
 			updated[name] = values
 		}
 	}

@@ -75,13 +75,10 @@ func encode(e representation) responses.Response {
 func (u *request) store(name blobs.Digest, e representation) {
 	c := u.cache
 	old, existed := load(c.Records, name)
-	terms := []string{"Cache-Control", "Content-Disposition", "Content-Encoding", "Content-Type", "Etag", "Expires", "Last-Modified", "Location", "Vary"}
-	if existed && old.Digest == e.Digest && old.Status == e.Status && httpcache.Hash(old.Header, terms) == httpcache.Hash(e.Header, terms) {
-		e.Header = old.Header // An unchanged record costs no write.
-	}
 	r := encode(e)
 	r.Local = c.Origin.IsLocal(u.scope())
-	r.Volatile = r.Volatile || (e.Status == http.StatusNotFound && !existed && u.replacesNothing(name))
+	repeatsRedirect := e.Status/100 == 3 && e.Status == old.Status
+	r.Volatile = r.Volatile || repeatsRedirect || (e.Status == http.StatusNotFound && !existed && u.replacesNothing(name))
 	if !c.put(responses.Name{Digest: name}, r) {
 		c.Records.Remove(responses.Name{Digest: name}) // the previous one may no longer be true
 	} else if !existed && u.usesPeers() {
