@@ -295,3 +295,17 @@ func TestURLGetsLatestHeaders(t *testing.T) {
 		}
 	})
 }
+
+func TestUsualPortNamesSameFile(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newWeb()
+		origin.add("/f", webFile{size: 1000, cacheControl: "max-age=60"})
+		m := webCluster(t, 1, origin)[0]
+		for _, host := range []string{"files.example:443", "files.example", "FILES.example%3A443"} {
+			checkBody(t, host, m.request("/https/"+host+"/f", ""), origin.current("/f"))
+		}
+		if entries, err := m.List(t.Context(), "https://files.example:443/f"); len(origin.requests) != 1 || len(entries) != 1 {
+			t.Errorf("%d requests; entries %v, %v", len(origin.requests), entries, err)
+		}
+	})
+}

@@ -38,6 +38,8 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "tapestry mirror: "+err.Error(), http.StatusBadRequest)
 		return
 	}
+	links := links{gate: h.Gate, base: new(*target), proxied: h.Proxy}
+	target.Host = origin.NormalHost(target)
 	if !h.Gate.ListsURL(target) {
 		advice := gate.Unlisted(target.Host)
 		if h.Proxy {
@@ -62,7 +64,7 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuseLogin(w, r)
 		return
 	}
-	links := links{gate: h.Gate, base: target, proxied: h.Proxy, hasToken: unnamed}
+	links.hasToken = unnamed
 	if f := formatFor(r, target); f != nil && !h.Proxy {
 		index := newIndexWriter(w, r, f, links)
 		defer index.finish()
@@ -103,8 +105,8 @@ func parseTarget(r *http.Request, proxied bool) (*url.URL, error) {
 // links points the URLs in a response at the mirror.
 type links struct {
 	gate    *gate.Gate
-	base    *url.URL
-	proxied bool // the client uses the origin's URLs
+	base    *url.URL // as the client has written it
+	proxied bool     // the client uses the origin's URLs
 	// hasToken means that the client has a credential that names no origin. It would keep that
 	// after a redirect within the mirror.
 	hasToken bool

@@ -6,8 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -86,6 +89,12 @@ func New(cfg Config) (*Client, error) {
 		}
 		if err != nil {
 			return nil, fmt.Errorf("registry %s: %w", name, err)
+		}
+	}
+	for _, host := range slices.Sorted(maps.Keys(c.registries)) { // A URL has no usual port.
+		bare := strings.TrimSuffix(host, ":443")
+		if _, ok := c.registries[bare]; !ok {
+			c.registries[bare] = c.registries[host]
 		}
 	}
 	if _, err := c.ownCredential("docker.io", ""); err != nil {

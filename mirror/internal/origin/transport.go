@@ -167,6 +167,8 @@ func (c *Client) caFiles(host string) (cas []string) {
 	names := []string{host}
 	if name, port, err := net.SplitHostPort(host); err == nil {
 		names = append(names, name+"_"+port+"_") // containerd's spelling without a colon
+	} else {
+		names = append(names, host+":443")
 	}
 	for _, dir := range c.cfg.CertDirs {
 		for _, name := range names {

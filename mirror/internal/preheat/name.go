@@ -78,6 +78,7 @@ func (n Name) WithDefaultReference() Name {
 // A URL that ends with a slash contains all below it.
 func (n Name) Contains(text string) bool {
 	if n.URL != "" {
+		text = usualPort.ReplaceAllString(text, "$1$2/") // Releases up to 0.11.0 have kept it.
 		withoutQuery, _, _ := strings.Cut(n.URL, "?")
 		return text == n.URL || text == withoutQuery || (strings.HasSuffix(n.URL, "/") && strings.HasPrefix(text, n.URL))
 	}

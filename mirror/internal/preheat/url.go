@@ -7,12 +7,17 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 )
 
 // maxURL is the maximum length of a URL, in bytes.
 const maxURL = 4096
+
+var usualPort = regexp.MustCompile(`^(https://[^/]*):443/|^(http://[^/]*):80/`)
 
 func isURL(text string) bool {
 	return strings.HasPrefix(text, "https://") || strings.HasPrefix(text, "http://")
@@ -23,7 +28,7 @@ func parseURL(text string) (Name, error) {
 	if err != nil || u.Host == "" || u.User != nil || len(text) > maxURL {
 		return Name{}, fmt.Errorf("want a URL with a host, without a password, and of at most %d bytes", maxURL)
 	}
-	u.Host, u.Path, u.Fragment = strings.ToLower(u.Host), cmp.Or(u.Path, "/"), ""
+	u.Host, u.Path, u.Fragment = origin.NormalHost(u), cmp.Or(u.Path, "/"), ""
 	return Name{URL: u.String(), Registry: u.Host}, nil
 }
 
