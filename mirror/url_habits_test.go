@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -306,6 +307,42 @@ func TestUsualPortNamesSameFile(t *testing.T) {
 		}
 		if entries, err := m.List(t.Context(), "https://files.example:443/f"); len(origin.requests) != 1 || len(entries) != 1 {
 			t.Errorf("%d requests; entries %v, %v", len(origin.requests), entries, err)
+		}
+	})
+}
+
+func TestCacheStatusReportsOnlyOwnRequests(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newWeb()
+		origin.latency, origin.rate = time.Second, 100_000
+		all := webCluster(t, 2, origin)
+		for uri, c := range map[string]struct {
+			webFile
+			want string
+		}{
+			"/fresh":   {webFile{size: 300_000, validator: "etag", cacheControl: "max-age=60"}, "tapestry; hit"},
+			"/checked": {webFile{size: 1000, validator: "etag"}, "tapestry; fwd=stale; fwd-status=304"},
+		} {
+			origin.add(uri, c.webFile)
+			go all[0].fetch("GET", uri, nil)
+			time.Sleep(2 * time.Second) // bubble: that of the test
+			if got := all[1].fetch("GET", uri, nil).Header().Get("Cache-Status"); got != c.want {
+				t.Errorf("%s: %s", uri, got)
+			}
+		}
+		origin.add("/crowd", webFile{size: 1000, validator: "etag"})
+		origin.set(func() { origin.requests = nil })
+		var clients sync.WaitGroup
+		var forwarded atomic.Int32
+		for i := range 6 {
+			clients.Go(func() {
+				if !strings.Contains(all[i%2].fetch("GET", "/crowd", nil).Header().Get("Cache-Status"), "collapsed") {
+					forwarded.Add(1)
+				}
+			})
+		}
+		if clients.Wait(); int(forwarded.Load()) != len(origin.requests) {
+			t.Errorf("%d responses report a request, but the origin has got %d", forwarded.Load(), len(origin.requests))
 		}
 	})
 }

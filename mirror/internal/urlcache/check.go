@@ -219,5 +219,5 @@ func (u *request) serveConfirmed(old representation, resp *http.Response, sent t
 		e.volatile = true
 		u.cache.headers.Put(u.name, e)
 	}
-	return u.serveKnown(e, check)
+	return u.serveKnown(e, checked+basis(fmt.Sprint("; fwd-status=", resp.StatusCode)))
 }

@@ -86,7 +86,7 @@ func (u *request) isPublicIndex(resp *http.Response) bool {
 func (u *request) shareBody(resp *http.Response, e representation) error {
 	from := &source{request: u, version: e}
 	from.begun.Store(resp)
-	err := u.serveVersion(e, from)
+	err := u.serveVersion(e, from, missed)
 	unused := from.begun.Swap(nil)
 	switch {
 	case err == nil:
