@@ -14,6 +14,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -60,6 +61,9 @@ type result struct {
 	sum    [sha256.Size]byte
 	cookie string
 	text   string // for failure messages
+	// lifetimes has the max-age at each host on the way, and host is the last of these.
+	lifetimes map[string]int
+	host      string
 
 	took, silence time.Duration // in total, and at most for one read
 }
@@ -80,7 +84,9 @@ func (q request) authorize(r *http.Request, redirected bool, first *url.URL) {
 	configured := q.file.Host != public && !redirected
 	switch sameServer := r.URL.Host == first.Host; {
 	case q.account == "" || !sameServer:
-	case q.scheme == "Basic" && (q.file.Host != public || (q.form == byPath && !strings.HasPrefix(q.header.Get("User-Agent"), "yarn/"))):
+	case q.scheme == "Basic" && q.form == byPath && !strings.HasPrefix(q.header.Get("User-Agent"), "yarn/"):
+		r.SetBasicAuth(company+"+"+q.account, "password")
+	case q.scheme == "Basic" && q.file.Host != public:
 		r.SetBasicAuth(q.account, "password")
 	case q.scheme == "Bearer" && q.file.Host != public:
 		r.Header.Set("Authorization", "Bearer "+q.account)
@@ -95,6 +101,7 @@ func (q request) fetch(send func(*http.Request) (*http.Response, error)) result 
 	if q.form == byPath {
 		first, _ = url.Parse(strings.Replace(q.url, "http://", prefix, 1))
 	}
+	lifetimes := map[string]int{}
 	for next := first; ; {
 		r := &http.Request{Method: q.method, URL: next, Host: next.Host, Header: q.header.Clone()}
 		q.authorize(r, next != first, first)
@@ -102,8 +109,14 @@ func (q request) fetch(send func(*http.Request) (*http.Response, error)) result 
 		if err != nil {
 			return result{text: err.Error()}
 		}
+		host, _, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(next.String(), prefix), "http://"), "/")
+		_, maxAge, _ := strings.Cut(resp.Header.Get("Cache-Control"), "max-age=")
+		maxAge, _, _ = strings.Cut(maxAge, ",")
+		lifetimes[host], _ = strconv.Atoi(maxAge)
 		if resp.StatusCode != http.StatusFound {
-			return read(q.method, resp)
+			got := read(q.method, resp)
+			got.lifetimes, got.host = lifetimes, host
+			return got
 		}
 		resp.Body.Close()
 		next, _ = next.Parse(resp.Header.Get("Location"))

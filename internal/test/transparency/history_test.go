@@ -39,7 +39,6 @@ type history struct {
 	rng     *rand.Rand
 	peers   string // near, far or slow
 	scheme  string // of the credentials
-	marked  bool   // company is a private origin, as the guide demands if it does not ask for passwords
 	origins *origins
 	direct  *listener
 	net     *p2ptest.Net
@@ -59,8 +58,7 @@ func play(t *testing.T, seed uint64) outcome {
 	h := &history{t: t, rng: rng, peers: pick(rng, "near", "near", "far", "slow"), scheme: pick(rng, "Basic", "Basic", "Bearer", "Bearer", "Private-Token")}
 	h.outcome.Times, h.outcome.Copies = map[string]timing{}, map[int]float64{}
 	h.origins = &origins{refusal: pick(rng, 401, 401, 404, 200), sent: map[string]int{}, seen: map[access]bool{}}
-	h.marked = h.scheme == "Basic" && (h.origins.refusal != 401 || rng.IntN(2) == 0)
-	t.Logf("peers are %s; %s credentials; anonymous clients get %d; marked: %t", h.peers, h.scheme, h.origins.refusal, h.marked)
+	t.Logf("peers are %s; %s credentials; anonymous clients get %d", h.peers, h.scheme, h.origins.refusal)
 	h.drawFiles()
 	h.origins.indexes = drawIndexes(rand.New(rand.NewPCG(seed, 148)))
 	h.startMirrors()
@@ -102,8 +100,9 @@ func (h *history) drawFiles() {
 			FirstByte: pick(rng, 10*ms, 10*ms, 10*ms, 10*ms, 300*ms, 300*ms, 4000*ms, 8000*ms, 20_000*ms, 40_000*ms),
 			Transfer:  pick(rng, 0, 0, 0, time.Second, 20*time.Second),
 		}
-		if rarely() {
+		if rng.IntN(3) == 0 {
 			f.Redirect = pick(rng, cdn, map[string]string{company: public, public: cdn}[f.Host])
+			f.Relayed, f.Versioned, f.Signed, f.Manifest = rarely(), rng.IntN(2) == 0, rng.IntN(2) == 0, !f.Index && rng.IntN(3) == 0
 		}
 		// An origin that confirms one entity tag for a public file and a personal one says that
 		// they are equal.
@@ -139,15 +138,8 @@ func (h *history) startMirrors() {
 	transport := &http.Transport{DialContext: h.origins.dialer(serve(t, h.origins.handler(true))), DisableCompression: true}
 	transport.DialTLSContext = transport.DialContext
 	t.Cleanup(transport.CloseIdleConnections)
-	var marked []string
-	if h.marked {
-		marked = append(marked, company)
-	}
 	for _, x := range h.origins.indexes {
 		t.Logf("%+v", *x)
-		if x.Marked {
-			marked = append(marked, x.host())
-		}
 	}
 	var seeds []peer.AddrInfo
 	for i := range hosts {
@@ -157,8 +149,7 @@ func (h *history) startMirrors() {
 			t.Fatal(err)
 		}
 		seeds = append(seeds, *host.InfoFromHost(p))
-		cfg := mirror.Config{Node: node, Host: p, Folder: t.TempDir(), Transport: transport, Private: true, Origins: []string{company, public, "docker.io", "*" + indexDomain}}
-		cfg.PrivateOrigins = marked
+		cfg := mirror.Config{Node: node, Host: p, Folder: t.TempDir(), Transport: transport, Private: true, Origins: []string{company, public, relay, "docker.io", "*" + indexDomain}}
 		m, err := mirror.New(cfg)
 		if err != nil {
 			t.Fatal(err)

@@ -21,6 +21,8 @@ import (
 //     validator.
 //  5. Nothing is clearly slower, or takes more copies, than with a release (releases_test.go).
 //  6. Clients that the origin refuses do not wait for each other.
+//  7. A client may keep no response for longer than its origin allows, and sees the redirects to a
+//     document.
 
 // maxDelay is how long the guide lets a client wait for the download of another.
 const maxDelay = 6 * time.Second
@@ -113,9 +115,7 @@ func (h *history) check(q request, began time.Time, got, want result) bool {
 	f, timeout := q.file, timeouts[q.header.Get("User-Agent")]
 	_, outage := h.origins.snapshot()
 	down := outage != working || h.seemsDown(q)
-	if q.scheme == "Basic" && f.Host == company && !h.marked { // The origin must ask for the password first.
-		want.silence += f.FirstByte + maxDelay
-	}
+	h.checkRedirects(q, got)
 	var oldest time.Time
 	switch storable := !f.says("no-store") && !f.says("private"); {
 	case down && storable && !f.says("must-revalidate"):
@@ -142,6 +142,24 @@ func (h *history) check(q request, began time.Time, got, want result) bool {
 	return false
 }
 
+// checkRedirects applies requirement 7.
+func (h *history) checkRedirects(q request, got result) {
+	f := q.file
+	if f.Redirect == "" || got.status != http.StatusOK {
+		return
+	}
+	if isLarge := f.Size > 256<<10; got.host != f.Redirect && f.isDocument() && (f.Index || !isLarge) {
+		h.violate(7, "%v: the document seems to be from %s", q, got.host)
+	}
+	states, _ := h.origins.snapshot()
+	q.account = "ann"                                             // The first state refuses no account.
+	for host, allowed := range h.replay(q, states[0]).lifetimes { // unordered: each is checked
+		if got.lifetimes[host] > allowed {
+			h.violate(7, "%v: the response of %s is fresh for %d s instead of %d", q, host, got.lifetimes[host], allowed)
+		}
+	}
+}
+
 // seemsDown reports whether the guide may take a slow origin for down: after 25 s, or 10 s with
 // pip.
 // Once it has been silent that long for another file, that takes 3 s.
@@ -161,8 +179,7 @@ func (h *history) followedOldRedirect(q request, got result) bool {
 	wasRedirected := func(s state) bool { return h.replay(q, s).status < http.StatusBadRequest }
 	current := states[len(states)-1]
 	current.revoked = ""
-	isFollowedByClient := q.file.Index && q.file.Redirect != ""
-	return isFollowedByClient && slices.ContainsFunc(states, wasRedirected) && got.equals(h.replay(q, current))
+	return q.file.isDocument() && slices.ContainsFunc(states, wasRedirected) && got.equals(h.replay(q, current))
 }
 
 // isPublicCopy reports whether a client with an account has got, in an outage, what an origin has
@@ -186,15 +203,12 @@ func (h *history) checkCredentials() {
 // isStored reports whether the guide promises that the mirror stores a file.
 func isStored(f *file) bool {
 	personal := f.Cookie && f.Validator == "none" && !f.says("public") && !f.says("max-age=30")
-	seesRedirect := f.Index && f.Redirect != "" // The client needs it to resolve relative links.
-	return !f.says("no-store") && !f.says("private") && !personal && !seesRedirect && !f.RefusesHead
+	return !f.says("no-store") && !f.says("private") && !personal && !f.isDocument() && !f.RefusesHead
 }
 
 // checkOutage applies requirement 3.
 func (h *history) checkOutage(q request, before, got result) {
-	// A 404 without the withheld password does not hide what the origin has given to that password.
-	mayBeWithheld := q.scheme == "Basic" && q.account != "" && q.form == byPath
-	answered := before.status == http.StatusOK || (before.status == http.StatusNotFound && q.file.Redirect == "" && !mayBeWithheld)
+	answered := before.status == http.StatusOK || (before.status == http.StatusNotFound && q.file.Redirect == "")
 	isFresh := q.file.says("max-age=30") && got.text == "tapestry; hit" // Requirement 1 has checked its age.
 	if answered && !isFresh && !h.seemsDown(q) && isStored(q.file) && !q.file.says("must-revalidate") && !got.equals(before) {
 		h.violate(3, "%v: %v in an outage, after %v", q, got, before)

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,8 +23,9 @@ import (
 const (
 	company = "company.example"
 	public  = "public.example"
-	cdn     = "cdn.example" // not listed, but the target of redirects
-	team    = "team"        // not listed
+	cdn     = "cdn.example"   // not listed, but the target of redirects
+	relay   = "relay.example" // listed, and redirects once more
+	team    = "team"          // not listed
 )
 
 // A file is a resource with its habits.
@@ -39,12 +41,19 @@ type file struct {
 	Gzip         bool
 	Index        bool   // a page that links to an archive of public
 	Redirect     string // the host that has the content
+	Relayed      bool   // the redirect leads there through relay
+	Signed       bool   // its target has a signature
+	Versioned    bool   // its target names the version and never expires, and CacheControl is that of the redirect
+	Manifest     bool   // JSON with relative links
 	RefusesHead  bool
 	FirstByte    time.Duration
 	Transfer     time.Duration // of the body
 }
 
 func (f *file) url() string { return "http://" + f.Host + f.Path }
+
+// isDocument reports whether the client may need the target of the file's redirect.
+func (f *file) isDocument() bool { return f.Redirect != "" && (f.Index || (f.Manifest && !f.Signed)) }
 
 func (f *file) says(directive string) bool { return strings.Contains(f.CacheControl, directive) }
 
@@ -102,6 +111,7 @@ func (o *origins) update(change func()) {
 }
 
 func (o *origins) fileAt(path string) *file {
+	path, _, _ = strings.Cut(path, "@")
 	if i := slices.IndexFunc(o.files, func(f *file) bool { return f.Path == path }); i >= 0 {
 		return o.files[i]
 	}
@@ -156,15 +166,14 @@ func (o *origins) respond(w http.ResponseWriter, r *http.Request, s state) {
 	switch {
 	case s.status[f] != 0:
 		w.WriteHeader(s.status[f])
-	case f.Path == "" || s.gone[f] || (r.Host != f.Host && r.Host != f.Redirect):
+	case f.Path == "" || s.gone[f] || (r.Host != f.Host && r.Host != f.Redirect && r.Host != relay):
 		w.WriteHeader(http.StatusNotFound)
 	case r.Host == company && account == "" && o.refusal != http.StatusOK:
 		w.WriteHeader(o.refusal)
 	case r.Host == company && account != "" && account == s.revoked:
 		w.WriteHeader(http.StatusUnauthorized)
-	case r.Host == f.Host && f.Redirect != "":
-		w.Header().Set("Location", fmt.Sprintf("http://%s%s?sig=%d", f.Redirect, f.Path, time.Now().UnixNano()))
-		w.WriteHeader(http.StatusFound)
+	case r.Host != f.Redirect && f.Redirect != "":
+		f.redirect(w, r, s.modified[f])
 	case r.Method == http.MethodHead && f.RefusesHead:
 		w.WriteHeader(http.StatusForbidden)
 	case r.Method == http.MethodPost:
@@ -174,9 +183,32 @@ func (o *origins) respond(w http.ResponseWriter, r *http.Request, s state) {
 	}
 }
 
+// redirect sends the client to the next host. Each step has a lifetime of its own.
+func (f *file) redirect(w http.ResponseWriter, r *http.Request, modified time.Time) {
+	next := url.URL{Scheme: "http", Host: f.Redirect, Path: r.URL.Path}
+	if r.Host == relay {
+		w.Header().Set("Cache-Control", "max-age=5")
+	} else if f.Versioned {
+		w.Header().Set("Cache-Control", f.CacheControl)
+		next.Path += fmt.Sprint("@", modified.Unix())
+	}
+	if f.Relayed && r.Host != relay {
+		next.Host = relay
+	} else if f.Signed {
+		next.RawQuery = fmt.Sprint("sig=", time.Now().UnixNano())
+	}
+	w.Header().Set("Location", next.String())
+	w.WriteHeader(http.StatusFound)
+}
+
 const archive = "http://" + public + "/archive.whl"
 
 func (f *file) send(w http.ResponseWriter, r *http.Request, modified time.Time) {
+	cacheControl := f.CacheControl
+	if _, version, ok := strings.Cut(r.URL.Path, "@"); ok {
+		seconds, _ := strconv.ParseInt(version, 10, 64)
+		modified, cacheControl = time.Unix(seconds, 0), "public, max-age=31536000, immutable"
+	}
 	h, label := w.Header(), fmt.Sprint(f.Path, modified.Unix())
 	if f.Vary {
 		h.Add("Vary", "Accept")
@@ -188,6 +220,9 @@ func (f *file) send(w http.ResponseWriter, r *http.Request, modified time.Time) 
 	}
 	line := fmt.Sprintf("%x", sha256.Sum256([]byte(label)))
 	h.Set("Content-Type", "application/octet-stream")
+	if f.Manifest {
+		h.Set("Content-Type", "application/json")
+	}
 	if f.Index {
 		line = `<a href="` + archive + `">` + line + "</a>"
 		h.Set("Content-Type", "text/html")
@@ -214,7 +249,7 @@ func (f *file) send(w http.ResponseWriter, r *http.Request, modified time.Time) 
 	if f.Cookie {
 		h.Set("Set-Cookie", "session=of-"+accountOf(r.Header))
 	}
-	h.Set("Cache-Control", f.CacheControl)
+	h.Set("Cache-Control", cacheControl)
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	http.ServeContent(w, r, "", modified, bytes.NewReader(body))
 }

@@ -21,7 +21,6 @@ type index struct {
 	Password string // empty for a public index
 	Refusal  int    // the status without the password; 302 leads to a sign-in page
 	Rootless bool   // it has no page /simple/
-	Marked   bool   // as a private origin
 	Delay    time.Duration
 }
 
@@ -35,16 +34,13 @@ func drawIndexes(rng *rand.Rand) (all []*index) {
 		x := &index{Name: name, Delay: pick(rng, 10*ms, 10*ms, 10*ms, 4000*ms, 8000*ms)}
 		x.Projects = slices.DeleteFunc(slices.Clone(projects), func(string) bool { return rng.IntN(3) == 0 })
 		if i > 0 && rng.IntN(5) > 0 {
-			x.Password, x.Refusal, x.Marked = "of-"+name, pick(rng, 401, 401, 403, 404, 404, 302), rng.IntN(5) == 0
+			x.Password, x.Refusal = "of-"+name, pick(rng, 401, 401, 403, 404, 404, 302)
 		}
-		// Without a root page, an index that hides its projects looks like a public one.
-		x.Rootless = (x.Password == "" || x.Refusal == http.StatusUnauthorized) && rng.IntN(3) == 0
+		x.Rootless = rng.IntN(3) == 0
 		all = append(all, x)
 	}
 	if len(all) == 3 && all[1].Password != "" && all[2].Password != "" && rng.IntN(3) == 0 {
 		all[2].Password = all[1].Password
-		all[2].Marked = rng.IntN(2) == 0
-		all[1].Marked = all[2].Marked
 	}
 	rng.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	return all
@@ -54,7 +50,7 @@ func drawIndexes(rng *rand.Rand) (all []*index) {
 func (o *origins) serveIndex(w http.ResponseWriter, r *http.Request, viaMirror bool) {
 	x := o.indexes[slices.IndexFunc(o.indexes, func(x *index) bool { return x.host() == r.Host })]
 	_, password, _ := r.BasicAuth()
-	if password != "" && !x.Marked {
+	if password != "" {
 		o.update(func() { o.seen[access{r.Host, password, viaMirror}] = true })
 	}
 	sleep(r.Context(), x.Delay)
@@ -76,9 +72,9 @@ func (o *origins) serveIndex(w http.ResponseWriter, r *http.Request, viaMirror b
 // A pip models pip 23.0 with --no-input. It keeps the latest password of each server, and sends
 // that for URLs that have none.
 type pip struct {
-	client    *http.Client
-	prefix    string // precedes the host of an index
-	passwords map[string]string
+	client *http.Client
+	prefix string // precedes the host of an index
+	logins map[string][2]string
 }
 
 // get returns the body of a success. pip skips an index that fails, but an error ends it.
@@ -86,10 +82,11 @@ func (p *pip) get(url, password string) (string, error) {
 	r, _ := http.NewRequest(http.MethodGet, p.prefix+url, nil)
 	r.Header = http.Header{"User-Agent": {"pip/23.0"}, "Accept": {"application/vnd.pypi.simple.v1+html"}}
 	if password != "" {
-		p.passwords[r.Host] = password
+		host, _, _ := strings.Cut(url, "/")
+		p.logins[r.Host] = [2]string{host + "+joe", password}
 	}
-	if password = p.passwords[r.Host]; password != "" {
-		r.SetBasicAuth("joe", password)
+	if login, ok := p.logins[r.Host]; ok {
+		r.SetBasicAuth(login[0], login[1])
 	}
 	for range 6 {
 		resp, err := p.client.Do(r)
@@ -130,18 +127,13 @@ func (h *history) installWithPip() {
 	newPip := func(l *listener, prefix string) *pip {
 		transport := &http.Transport{ResponseHeaderTimeout: timeouts["pip/25.0"], DisableKeepAlives: true}
 		transport.DialContext = h.origins.dialer(l)
-		return &pip{&http.Client{Transport: transport}, prefix, map[string]string{}}
+		return &pip{&http.Client{Transport: transport}, prefix, map[string][2]string{}}
 	}
 	indexes := h.origins.indexes
 	direct, mirrored := newPip(h.direct, "http://"), newPip(pick(h.rng, h.mirrors...), prefix)
-	// pip has one password for the mirror, and a shared one goes to one index unless both are marked.
-	private := slices.DeleteFunc(slices.Clone(indexes), func(x *index) bool { return x.Password == "" })
-	mayFail := len(private) > 1 && (private[0].Password != private[1].Password || !private[0].Marked)
+	// pip has one login for the mirror, so it may not get the files of a second private index.
+	mayFail := len(slices.DeleteFunc(slices.Clone(indexes), func(x *index) bool { return x.Password == "" })) > 1
 	for _, project := range projects {
-		// A public index without a root page looks like a private one where it lacks the project.
-		mayFail := mayFail || (len(private) > 0 && slices.ContainsFunc(indexes, func(x *index) bool {
-			return x.Password == "" && x.Rootless && !slices.Contains(x.Projects, project)
-		}))
 		want, got := direct.install(indexes, project), mirrored.install(indexes, project)
 		h.t.Logf("pip installs %s from %q; directly from %q", project, got, want)
 		if got != want && (got != "" || !mayFail) {
