@@ -44,6 +44,7 @@ type Listing struct {
 	// entry only if nothing in it is listed.
 	*Manifest
 	Skipped      []Skipped // excluded entries, special files and the temporary files of a [Target]
+	Excluded     []string  // the paths of Skipped that a pattern matches
 	Unreadable   []Skipped // including links that cannot be followed
 	Sensitive    []Skipped // see Scanner.Screen
 	OutsideLinks []string  // the listed links that leave the tree
@@ -188,6 +189,9 @@ func (s *scan) walk(ctx context.Context, dir position, children []fs.DirEntry) e
 func (s *scan) add(ctx context.Context, at position, d fs.DirEntry) error {
 	if reason := s.excluded(at.path); reason != "" {
 		s.Skipped = append(s.Skipped, Skipped{at.path, reason})
+		if !reserved(path.Base(at.path)) {
+			s.Excluded = append(s.Excluded, at.path)
+		}
 		return nil
 	}
 	if len(at.via) > 0 && s.absolute.Covers(rootless(at.osPath)) {

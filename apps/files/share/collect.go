@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/tapestry-dolr/tapestry/apps/control"
 	"github.com/tapestry-dolr/tapestry/apps/files/content"
@@ -114,7 +113,9 @@ func (c *collection) walk(ctx context.Context, path string, cache hashCache, sca
 	}
 	for _, e := range l.Skipped {
 		c.skipped = append(c.skipped, control.Skipped{Path: nameOf(e.Path), Reason: e.Reason})
-		c.excluded[nameOf(e.Path)] = strings.HasPrefix(e.Reason, "excluded by")
+	}
+	for _, p := range l.Excluded {
+		c.excluded[nameOf(p)] = true
 	}
 	for _, e := range l.Sensitive {
 		c.sensitive = append(c.sensitive, folder.Skipped{Path: nameOf(e.Path), Reason: e.Reason})
