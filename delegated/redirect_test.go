@@ -3,6 +3,7 @@ package delegated_test
 import (
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -85,6 +86,41 @@ func TestRedirectAvoidsStoreThatRefusesTheFile(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The store loses all files but one, which is not among the samples of its check.
+func TestRedirectFindsTheLastFileOfAStore(t *testing.T) {
+	t.Parallel()
+	const cdn = "302 X\r\nLocation: http://cdn"
+	for _, c := range []struct{ kept, missing, redirect, lookup string }{
+		{"200 X", "404 X", "a", "a"},
+		{"200 X", cdn, "a", "a"},
+		{cdn, "404 X", "a", "absent"},
+		{cdn + "/kept", cdn, "absent", "absent"},
+		{"401 X", "404 X", "absent", "absent"},
+		{"200 X", "502 X", "absent", "absent"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w, all := newStoreWorld(t, 1, 2), hashes(0, 100)
+			for i := range all {
+				all[i] = "./" + all[i]
+			}
+			kept := slices.MaxFunc(all, func(a, b string) int { return strings.Compare(guidOf(a), guidOf(b)) })
+			w.register(1, "a", all...)
+			w.pass(healthDelay)
+			w.serveOnly(kept[1:], c.kept, c.missing)
+			w.pass(healthDelay)
+			for _, path := range all {
+				if got := w.storeOf(0, path); (path == kept && got != c.redirect) || (path != kept && got != "absent") {
+					t.Errorf("%q: %s leads to %s", c, path, got)
+				}
+			}
+			w.pass(healthDelay)
+			if got := w.holders(0, kept)[kept]; got != c.lookup {
+				t.Errorf("%q: the lookup returns %s", c, got)
+			}
+		})
+	}
 }
 
 func TestRedirectPrefersStoresThatAccept(t *testing.T) {

@@ -114,6 +114,18 @@ func (w *storeWorld) set(store string, s storeState) {
 	w.state[store] = s
 }
 
+// serveOnly sets the responses of all stores for one path, and for the others.
+func (w *storeWorld) serveOnly(path, found, missing string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.respond = func(r *http.Request) string {
+		if r.URL.Path == path {
+			return found
+		}
+		return missing
+	}
+}
+
 // dial connects a health check to a server that has all objects but the evicted ones.
 func (w *storeWorld) dial(ctx context.Context, address string) (net.Conn, error) {
 	w.mu.Lock()

@@ -29,6 +29,11 @@
 // not count, and until the store has served an object, only 404 and 410 do. The daemon waits at
 // most 250 ms, and not at all for a slow store or one with its own check.
 //
+// That response overrules the second request of the check, which thus decides only where the store
+// has not answered about the file itself. A store that fails it still gets the clients of each file
+// that it serves, and the check asks for that file from then on. A redirect counts too, unless the
+// store also redirects the request for a missing file.
+//
 // A path in a URL is percent-decoded once, and + stays a plus. Case matters, and empty segments and
 // "." are dropped. A list skips a path that has a control character, is not UTF-8, exceeds 1,024
 // bytes or contains " ./", and counts it as skipped.

@@ -30,7 +30,10 @@ const (
 	minMissing = 3
 )
 
-var errUnchecked = errors.New("not checked yet")
+var (
+	errUnchecked = errors.New("not checked yet")
+	errNoSample  = errors.New("it serves none of the announced objects that were tried")
+)
 
 // A monitor checks one store.
 type monitor struct {
@@ -154,18 +157,21 @@ func (m *monitor) checkObjects(ctx context.Context) (outage bool, err error) {
 	if len(all) < min(minMissing, m.set.len()) {
 		return false, nil
 	}
-	return proven || IsPath(all[0].Name), fmt.Errorf("it serves none of the announced objects that were tried: %w", err)
+	return proven || IsPath(all[0].Name), fmt.Errorf("%w: %w", errNoSample, err)
 }
 
-// generatedPage is what describePage returns for all pages without a length and validators.
-const generatedPage = "-1 [] []"
+// Results of describePage.
+const (
+	generatedPage = "-1 [] []"     // for all pages without a length and validators
+	redirectPage  = "redirect to " // followed by the target
+)
 
 // describePage returns what distinguishes a web page or a redirect from others, or "" if resp is
 // neither. A redirect's query does not count, because it may repeat the request's path.
 func describePage(resp *http.Response) string {
 	if resp.StatusCode/100 == 3 {
 		target, _, _ := strings.Cut(resp.Header.Get("Location"), "?")
-		return target
+		return redirectPage + target
 	}
 	if resp.StatusCode != http.StatusOK || !strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") {
 		return ""

@@ -2,6 +2,7 @@ package stores
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"strings"
 	"sync"
@@ -13,7 +14,7 @@ import (
 )
 
 // A store may have evicted an object since it has announced it. Before a redirect, its daemon
-// therefore asks it for that object.
+// therefore asks it for that object. The response overrules what the check has found for others.
 
 const (
 	presenceTTL = 2 * time.Second
@@ -49,18 +50,27 @@ func (p *probe) await(ctx context.Context, limit time.Duration) (failed, known b
 	}
 }
 
+// A presence is a probe for one object. It has failed if the store cannot deliver the object.
+type presence struct {
+	*probe
+	healthy   bool // the store's state when the probe began
+	confirmed bool // the store has shown that it can; valid once done is closed
+}
+
 // presences holds what one store has said about single objects.
 type presences struct {
 	mu       sync.Mutex
-	probes   map[string]*probe // by name
+	probes   map[string]*presence // by name
 	inFlight int
 	slow     bool
 }
 
 // askFor asks the store for an object, unless it has just been asked. It returns nil if the store
 // cannot tell. A store of hashes that has served none yet may hide them from the daemon.
-func (m *monitor) askFor(group *job.Group, dial dialFunc, g idspace.ID, name string) *probe {
-	if m.objectURL == "" || name == "" {
+func (m *monitor) askFor(group *job.Group, dial dialFunc, g idspace.ID, name string) *presence {
+	trouble := m.health()
+	healthy := trouble == nil
+	if m.objectURL == "" || name == "" || (!healthy && !errors.Is(trouble, errNoSample)) {
 		return nil
 	}
 	if path, err := ParsePath(name); IsPath(name) && (err != nil || path.GUID() != g) {
@@ -72,18 +82,21 @@ func (m *monitor) askFor(group *job.Group, dial dialFunc, g idspace.ID, name str
 	ps := &m.presences
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	if p := ps.probes[name]; p != nil && time.Since(p.began) < presenceTTL {
+	if p := ps.probes[name]; p != nil && p.healthy == healthy && time.Since(p.began) < presenceTTL {
 		return p
 	}
 	if ps.inFlight == maxPresenceRequests {
 		return nil
 	}
 	if ps.probes == nil || len(ps.probes) >= maxPresences {
-		ps.probes = map[string]*probe{}
+		ps.probes = map[string]*presence{}
 	}
-	p := newProbe()
+	p := &presence{probe: newProbe(), healthy: healthy}
 	if !group.Go(func() {
-		p.failed = m.refuses(group.Context(), dial, name)
+		served := m.resolve(group.Context(), dial, name, p)
+		if served && !healthy { // The next check asks for this object, and passes.
+			m.set.samples.record(sample{g, name}, m.objectURL, true)
+		}
 		close(p.done)
 		ps.mu.Lock()
 		defer ps.mu.Unlock()
@@ -97,14 +110,24 @@ func (m *monitor) askFor(group *job.Group, dial dialFunc, g idspace.ID, name str
 	return p
 }
 
-// refuses reports whether the store's response shows that it cannot deliver an object. A store that
-// has served none may treat the daemon unlike its clients, so only its 404 and 410 count.
-func (m *monitor) refuses(ctx context.Context, dial dialFunc, name string) bool {
+// resolve asks the store for an object, and sets the result of p. It reports whether the store has
+// served the object itself.
+func (m *monitor) resolve(ctx context.Context, dial dialFunc, name string, p *presence) (served bool) {
 	var page string
-	status := httpcheck.StatusOf(m.request(ctx, dial, name, http.StatusBadRequest, func(resp *http.Response) error {
+	err := m.request(ctx, dial, name, http.StatusBadRequest, func(resp *http.Response) error {
 		page = describePage(resp)
-		return nil
-	}))
+		return m.showsObject(resp)
+	})
+	fallback, _ := m.fallbackPage.Load().(string)
+	p.failed = m.refuses(name, httpcheck.StatusOf(err), page)
+	p.confirmed = err == nil || (strings.HasPrefix(page, redirectPage) && !strings.HasPrefix(fallback, redirectPage))
+	return err == nil
+}
+
+// refuses reports whether a response shows that the store cannot deliver an object. status is 0
+// unless it is an error. A store that has served no object may treat the daemon unlike its clients,
+// so only its 404 and 410 count.
+func (m *monitor) refuses(name string, status int, page string) bool {
 	switch status {
 	case http.StatusNotFound, http.StatusGone:
 		return true
@@ -117,10 +140,11 @@ func (m *monitor) refuses(ctx context.Context, dial dialFunc, name string) bool 
 	return (status != 0 || isFallback) && m.set.samples.isProven(m.objectURL)
 }
 
-// lacks reports whether the store has answered p, which may be nil, with a definite "not here".
-func (m *monitor) lacks(ctx context.Context, p *probe) bool {
+// delivers reports whether clients may be sent to the store for an object. The store's health
+// decides only if p is nil, late or inconclusive.
+func (m *monitor) delivers(ctx context.Context, p *presence) bool {
 	if p == nil {
-		return false
+		return m.health() == nil
 	}
 	ps, limit := &m.presences, presenceWait
 	ps.mu.Lock()
@@ -128,11 +152,11 @@ func (m *monitor) lacks(ctx context.Context, p *probe) bool {
 		limit = 0
 	}
 	ps.mu.Unlock()
-	missing, known := p.await(ctx, limit)
+	failed, known := p.await(ctx, limit)
 	if !known && limit > 0 && ctx.Err() == nil {
 		ps.mu.Lock()
-		defer ps.mu.Unlock()
 		ps.slow = true
+		ps.mu.Unlock()
 	}
-	return missing
+	return !failed && ((known && p.confirmed) || m.health() == nil)
 }

@@ -63,10 +63,14 @@ func (s *Service) list(ctx context.Context, app string, guids []idspace.ID, name
 		store *monitor
 		index int
 	}
-	probes := map[asked]*probe{}
+	probes := map[asked]*presence{}
 	for _, st := range s.all() {
+		onlyThere := func(g idspace.ID) bool { return st.set.has(g) && !s.offers(app, g) }
+		if st.App == app && st.monitor.health() == errUnchecked && slices.ContainsFunc(guids, onlyThere) {
+			st.monitor.awaitFirst(ctx) // After a restart, its objects must not appear to be absent.
+		}
 		for i, name := range names {
-			if st.App == app && len(name) <= maxName && st.set.has(guids[i]) && st.monitor.health() == nil {
+			if st.App == app && len(name) <= maxName && st.set.has(guids[i]) {
 				probes[asked{st.monitor, i}] = st.monitor.askFor(s.group, s.Dial, guids[i], name)
 			}
 		}
@@ -78,16 +82,12 @@ func (s *Service) list(ctx context.Context, app string, guids []idspace.ID, name
 		}
 	}
 	for _, st := range s.all() {
-		onlyThere := func(g idspace.ID) bool { return st.set.has(g) && !s.offers(app, g) }
-		if st.App == app && st.monitor.health() == errUnchecked && slices.ContainsFunc(guids, onlyThere) {
-			st.monitor.awaitFirst(ctx) // After a restart, its objects must not appear to be absent.
-		}
-		if st.App != app || st.monitor.health() != nil {
+		if st.App != app {
 			continue
 		}
 		bit, hasAny := uint64(2)<<len(l.Urls), false
 		for i, g := range guids {
-			if st.set.has(g) && !st.monitor.lacks(ctx, probes[asked{st.monitor, i}]) {
+			if st.set.has(g) && st.monitor.delivers(ctx, probes[asked{st.monitor, i}]) {
 				l.Holders[i] |= bit
 				hasAny = true
 			}
