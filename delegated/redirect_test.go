@@ -3,6 +3,8 @@ package delegated_test
 import (
 	"net/http"
 	"net/http/httptest"
+	"net/url"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -120,6 +122,31 @@ func TestRedirectFindsTheLastFileOfAStore(t *testing.T) {
 				t.Errorf("%q: the lookup returns %s", c, got)
 			}
 		})
+	}
+}
+
+func TestRedirectAvoidsStoreThatRedirectsBack(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ found, missing string }{
+		{"200 X", "http://127.0.0.1:8190" + pathsURL},
+		{"302 X\r\nLocation: http://cdn/file?signature=1", "https://proxy/prefix/tapestry/v1/paths/within=9ms/providers/"},
+		{"302 X\r\nLocation: /tapestry/v1/nearest/alias", "/tapestry/v1/nearest/"},
+	} {
+		for _, names := range [][]string{{"./kept", "./a b/c+d%"}, hashes(0, 2)} {
+			synctest.Test(t, func(t *testing.T) {
+				w := newStoreWorld(t, 1, 1)
+				w.respond = func(r *http.Request) string {
+					if r.URL.Path == path.Join("/", names[0]) {
+						return c.found
+					}
+					return "302 X\r\nLocation: " + c.missing + r.RequestURI[1:] + "?from=a"
+				}
+				w.register(0, "a", names...)
+				w.pass(healthDelay)
+				w.call(0, http.StatusFound, "GET", "/tapestry/v1/nearest/"+url.PathEscape(names[0]), "")
+				w.call(0, http.StatusNotFound, "GET", "/tapestry/v1/nearest/"+url.PathEscape(names[1]), "")
+			})
+		}
 	}
 }
 

@@ -29,7 +29,9 @@
 // not count, and until the store has served an object, only 404 and 410 do. The daemon waits at
 // most 250 ms, and not at all for a slow store or one with its own check.
 //
-// That response overrules the second request of the check, which thus decides only where the store
+// A redirect that asks a daemon for the same object counts as 404, because a client would loop.
+//
+// The response overrules the second request of the check, which thus decides only where the store
 // has not answered about the file itself. A store that fails it still gets the clients of each file
 // that it serves, and the check asks for that file from then on. A redirect counts too, unless the
 // store also redirects the request for a missing file.

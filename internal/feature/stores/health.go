@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -35,6 +36,9 @@ var (
 	errNoSample  = errors.New("it serves none of the announced objects that were tried")
 )
 
+// absentObject is the name of an object that no store has.
+var absentObject = strings.Repeat("0", 64)
+
 // A monitor checks one store.
 type monitor struct {
 	check        httpcheck.Check // without a URL if there is none
@@ -57,15 +61,14 @@ type monitor struct {
 func newMonitor(spec Spec, set *objectSet) *monitor {
 	m := &monitor{set: set, wake: job.NewSignal(), checked: make(chan struct{}), trouble: errUnchecked}
 	m.stopped, m.stop = context.WithCancel(context.Background())
-	absent := strings.Repeat("0", 64)
 	switch spec.Check {
 	case NoCheck:
 		m.trouble = nil
 	case "":
 		m.objectURL = spec.URL
-		m.check = httpcheck.Check{URL: Locator(spec.URL, absent), Timeout: checkTimeout, Failure: http.StatusInternalServerError}
+		m.check = httpcheck.Check{URL: Locator(spec.URL, absentObject), Timeout: checkTimeout, Failure: http.StatusInternalServerError}
 	default:
-		m.check = httpcheck.Check{URL: Expand(spec.Check, absent), Timeout: checkTimeout, Failure: http.StatusBadRequest}
+		m.check = httpcheck.Check{URL: Expand(spec.Check, absentObject), Timeout: checkTimeout, Failure: http.StatusBadRequest}
 	}
 	return m
 }
@@ -107,7 +110,7 @@ func (m *monitor) checkOnce(ctx context.Context) error {
 	check.Dial = m.dial
 	check.Header = http.Header{"Accept-Encoding": {"identity"}} // A compressed page would differ from that of a HEAD.
 	check.Inspect = func(resp *http.Response) error {
-		m.fallbackPage.Store(describePage(resp))
+		m.fallbackPage.Store(describePage(resp, absentObject))
 		return nil
 	}
 	if err := check.Run(ctx); err != nil || m.objectURL == "" {
@@ -164,12 +167,16 @@ func (m *monitor) checkObjects(ctx context.Context) (outage bool, err error) {
 const (
 	generatedPage = "-1 [] []"     // for all pages without a length and validators
 	redirectPage  = "redirect to " // followed by the target
+	daemonPage    = "daemon"       // for a redirect that asks a daemon for the same object
 )
 
 // describePage returns what distinguishes a web page or a redirect from others, or "" if resp is
 // neither. A redirect's query does not count, because it may repeat the request's path.
-func describePage(resp *http.Response) string {
+func describePage(resp *http.Response, object string) string {
 	if resp.StatusCode/100 == 3 {
+		if to, err := resp.Location(); err == nil && asksDaemonFor(to, object) {
+			return daemonPage
+		}
 		target, _, _ := strings.Cut(resp.Header.Get("Location"), "?")
 		return redirectPage + target
 	}
@@ -179,10 +186,16 @@ func describePage(resp *http.Response) string {
 	return fmt.Sprint(resp.ContentLength, resp.Header.Values("Etag"), resp.Header.Values("Last-Modified"))
 }
 
+// asksDaemonFor reports whether u is a request to a daemon's HTTP API for an object.
+func asksDaemonFor(u *url.URL, object string) bool {
+	name, _ := url.PathUnescape(Expand(Placeholder, object)) // Expand escapes correctly.
+	return strings.Contains(u.Path, "/tapestry/v1/") && strings.HasSuffix(u.Path, "/"+name)
+}
+
 // showsObject returns an error if a success is not the object, as with a server that has one page
 // for all URLs.
 func (m *monitor) showsObject(resp *http.Response) error {
-	switch page := describePage(resp); {
+	switch page := describePage(resp, absentObject); {
 	case resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusPartialContent:
 		return fmt.Errorf("%s responds with %s", resp.Request.URL.Redacted(), resp.Status)
 	case page != "" && page == m.fallbackPage.Load():

@@ -53,8 +53,9 @@ func (p *probe) await(ctx context.Context, limit time.Duration) (failed, known b
 // A presence is a probe for one object. It has failed if the store cannot deliver the object.
 type presence struct {
 	*probe
-	healthy   bool // the store's state when the probe began
-	confirmed bool // the store has shown that it can; valid once done is closed
+	healthy   bool      // the store's state when the probe began
+	ended     time.Time // zero while it is in flight; guarded by presences.mu
+	confirmed bool      // the store has shown that it can; valid once done is closed
 }
 
 // presences holds what one store has said about single objects.
@@ -66,7 +67,8 @@ type presences struct {
 }
 
 // askFor asks the store for an object, unless it has just been asked. It returns nil if the store
-// cannot tell. A store of hashes that has served none yet may hide them from the daemon.
+// cannot tell. A store of hashes that has served none yet may hide them from the daemon, unless it
+// reports a missing one with a redirect to a daemon.
 func (m *monitor) askFor(group *job.Group, dial dialFunc, g idspace.ID, name string) *presence {
 	trouble := m.health()
 	healthy := trouble == nil
@@ -76,13 +78,13 @@ func (m *monitor) askFor(group *job.Group, dial dialFunc, g idspace.ID, name str
 	if path, err := ParsePath(name); IsPath(name) && (err != nil || path.GUID() != g) {
 		return nil
 	}
-	if !IsPath(name) && !m.set.samples.isProven(m.objectURL) {
+	if !IsPath(name) && !m.set.samples.isProven(m.objectURL) && m.fallbackPage.Load() != daemonPage {
 		return nil
 	}
 	ps := &m.presences
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	if p := ps.probes[name]; p != nil && p.healthy == healthy && time.Since(p.began) < presenceTTL {
+	if p := ps.probes[name]; p != nil && p.healthy == healthy && (p.ended.IsZero() || time.Since(p.ended) < presenceTTL) {
 		return p
 	}
 	if ps.inFlight == maxPresenceRequests {
@@ -101,6 +103,7 @@ func (m *monitor) askFor(group *job.Group, dial dialFunc, g idspace.ID, name str
 		ps.mu.Lock()
 		defer ps.mu.Unlock()
 		ps.inFlight--
+		p.ended = time.Now()
 		ps.slow = time.Since(p.began) > presenceWait
 	}) {
 		return nil
@@ -115,11 +118,11 @@ func (m *monitor) askFor(group *job.Group, dial dialFunc, g idspace.ID, name str
 func (m *monitor) resolve(ctx context.Context, dial dialFunc, name string, p *presence) (served bool) {
 	var page string
 	err := m.request(ctx, dial, name, http.StatusBadRequest, func(resp *http.Response) error {
-		page = describePage(resp)
+		page = describePage(resp, name)
 		return m.showsObject(resp)
 	})
 	fallback, _ := m.fallbackPage.Load().(string)
-	p.failed = m.refuses(name, httpcheck.StatusOf(err), page)
+	p.failed = page == daemonPage || m.refuses(name, httpcheck.StatusOf(err), page)
 	p.confirmed = err == nil || (strings.HasPrefix(page, redirectPage) && !strings.HasPrefix(fallback, redirectPage))
 	return err == nil
 }
