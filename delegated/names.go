@@ -155,8 +155,9 @@ const hashLike = `([[:xdigit:]]{40}|[[:alnum:]]{46}|sha256-[\w+/=-]{43,44})`
 var twoColumns = regexp.MustCompile(`^[^ \t]*[ \t]?[^ \t]*`)
 
 // parseLine returns the object of a line, or the zero value if it has none. A path takes the whole
-// line.
+// line, apart from trailing white space.
 func (n naming) parseLine(line string) (object, error) {
+	line = strings.TrimRight(line, " \t")
 	trimmed := strings.TrimLeft(line, " \t\\")
 	switch {
 	case trimmed == "" || line == ".": // find prints its starting point.

@@ -22,14 +22,14 @@ func TestPathHasOneSpelling(t *testing.T) {
 		w, longest := newStoreWorld(t, 1, 1), strings.Repeat("x", stores.MaxPath)
 		w.call(0, http.StatusOK, "PUT", storesPath+"a", `{"url": "http://a"}`)
 		w.call(0, http.StatusBadRequest, "PUT", storesPath+"a/objects?paths=true", strings.Repeat("ab", 32)+"  blobs/x\n")
-		w.call(0, http.StatusOK, "PUT", storesPath+"a/objects?paths=true", ".\r\n./p/g++ 1~é.deb\r\n@evil/%41?#\n"+longest+"\n")
+		w.call(0, http.StatusOK, "PUT", storesPath+"a/objects?paths=true", ". \r\n./p/g++ 1~é.deb \t\r\nspace /.\n@evil/%41?#\n"+longest+"\n")
 		s := serve(t, w.nodes[0], delegated.Config{Token: "secret", Origins: map[tapestry.AppID]string{tapestry.ProvidersApp: "http://origin/base/"}})
 		s.CheckRedirect = stayHere
 		const deb = "http://a/p/g%2B%2B%201~%C3%A9.deb"
 		for path, want := range map[string]string{
 			"p/g++%201~é.deb": deb, "/p/.//g%2b%2B%201%7e%c3%a9.deb?x": deb, "p%2Fg++%201~%C3%A9.deb": deb,
 			"@evil/%2541%3F%23": "http://a/%40evil/%2541%3F%23", longest: "http://a/" + longest,
-			"": "http://origin/base/", "dir/": "http://origin/base/dir/", "/evil/a..b": "http://origin/base//evil/a..b",
+			"space%20": "http://a/space%20", "": "http://origin/base/", "dir/": "http://origin/base/dir/", "/evil/a..b": "http://origin/base//evil/a..b",
 			"..": "", "../../stores": "", "a/%2e%2e/b": "", "a%5C..%5Cb": "", "a%0d%0aX:": "", "a%00": "", "%ff": "", longest + "x": "",
 		} {
 			for _, method := range []string{"GET", "HEAD"} {
