@@ -72,6 +72,9 @@ func (n naming) parseAll(names []string) ([]object, error) {
 
 var errNoLineEnds = errors.New("the list has no line ends; curl -d removes them, so send it with -T FILE or --data-binary @FILE")
 
+var errEmptyList = errors.New("the list has no objects, so nothing has changed; check the command that makes it, " +
+	"or add ?allow-empty=true to withdraw all objects")
+
 // skippedLines describes the lines of a list that have been skipped.
 type skippedLines struct {
 	Skipped      int    `json:"skipped,omitempty"`
@@ -79,9 +82,10 @@ type skippedLines struct {
 }
 
 // lines iterates over the objects of a list that has one per line. It refuses a whole list in one
-// line, because a replacement would withdraw all other objects. It skips and counts a header row
-// and the paths that cannot be announced, unless the list has nothing else.
-func (n naming) lines(body io.Reader, sampler *stores.Sampler, skipped *skippedLines) iter.Seq2[tapestry.GUID, error] {
+// line, because a replacement would withdraw all other objects, and an empty one unless allowEmpty
+// is set. It skips and counts a header row and the paths that cannot be announced, unless the list
+// has nothing else.
+func (n naming) lines(body io.Reader, allowEmpty bool, sampler *stores.Sampler, skipped *skippedLines) iter.Seq2[tapestry.GUID, error] {
 	return func(yield func(tapestry.GUID, error) bool) {
 		empty := true
 		pathSize := 0 // the bytes since the start of the last path, or 0 after a hash
@@ -126,12 +130,15 @@ func (n naming) lines(body io.Reader, sampler *stores.Sampler, skipped *skippedL
 				continue
 			}
 			sampler.Add(o.guid, o.name)
-			if empty = false; !yield(o.guid, nil) {
+			empty = empty && strings.HasPrefix(strings.TrimSpace(text), "#") // With onlyPaths, that may be a comment or a path.
+			if !yield(o.guid, nil) {
 				return
 			}
 		}
 		if empty && skipped.Skipped > 0 {
 			yield(tapestry.GUID{}, fmt.Errorf("%w: %s", errRequest, skipped.FirstSkipped))
+		} else if empty && !allowEmpty {
+			yield(tapestry.GUID{}, badRequest(errEmptyList))
 		}
 	}
 }

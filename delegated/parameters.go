@@ -16,7 +16,7 @@ import (
 const lookupParameters = "app zone local limit paths"
 
 // allParameters are the query parameters that some route heeds. Others are ignored everywhere.
-var allParameters = strings.Fields(lookupParameters + " within incomplete from filter-addrs filter-protocols")
+var allParameters = strings.Fields(lookupParameters + " within incomplete from allow-empty filter-addrs filter-protocols")
 
 // heeded has the query parameters of each route that has any. Lookups other than watches always
 // report an incomplete result.
@@ -31,7 +31,7 @@ var heeded = map[string]string{
 	"GET /tapestry/v1/stores/{name}/objects":           "from limit",
 	"POST /tapestry/v1/stores/{name}/objects":          "paths",
 	"POST /tapestry/v1/stores/{name}/objects/withdraw": "paths",
-	replacePattern:                                     "paths",
+	replacePattern:                                     "paths allow-empty",
 }
 
 // checkRoute rejects a request that would otherwise get a misleading response: 404 for a path that

@@ -2,7 +2,6 @@ package delegated
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -157,11 +156,10 @@ func (s *storeAPI) page(_ http.ResponseWriter, r *http.Request, name string) (_ 
 	return reply, err
 }
 
-var errNoBody = errors.New("the request has no body; to withdraw all objects, send an empty one with Content-Length: 0")
-
 func (s *storeAPI) replace(w http.ResponseWriter, r *http.Request, name string) (any, error) {
-	if r.ContentLength == 0 && r.Header.Get("Content-Length") == "" {
-		return nil, badRequest(errNoBody)
+	allowEmpty, err := boolIn(r.URL.Query(), "allow-empty")
+	if err != nil {
+		return nil, err
 	}
 	select {
 	case s.replacements <- struct{}{}:
@@ -176,7 +174,7 @@ func (s *storeAPI) replace(w http.ResponseWriter, r *http.Request, name string) 
 	var sampler stores.Sampler
 	defer s.service.Remember(name, &sampler)
 	var skipped skippedLines
-	reply, err := replyTo(s.service.Replace(r.Context(), name, names.lines(httpbody.Stream(w, r), &sampler, &skipped)))
+	reply, err := replyTo(s.service.Replace(r.Context(), name, names.lines(httpbody.Stream(w, r), allowEmpty, &sampler, &skipped)))
 	reply.skippedLines = skipped
 	return reply, err
 }

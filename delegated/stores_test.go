@@ -228,7 +228,11 @@ func TestStoreRequestsAreChecked(t *testing.T) {
 			t.Errorf("after refused requests, the store has %d objects", len(got))
 		}
 		w.call(0, http.StatusOK, "PUT", objects, strings.Join(hashes(100, 120), "\n"))
-		if got := w.call(0, http.StatusOK, "PUT", objects, ""); got != `{"added":0,"withdrawn":20,"missing":0,"objects":0}` {
+		for _, list := range []string{"", "\n", " \t\r\n\r\n", "\ufeff", "\ufeff\n", "\xff\xfe", "# none\n", "\n  # none\n", ".\n"} {
+			w.call(0, http.StatusBadRequest, "PUT", objects, list)
+			w.call(0, http.StatusBadRequest, "PUT", objects+"?paths=true", list)
+		}
+		if got := w.call(0, http.StatusOK, "PUT", objects+"?allow-empty=true", ""); got != `{"added":0,"withdrawn":20,"missing":0,"objects":0}` {
 			t.Errorf("an empty list: %s", got)
 		}
 		for i := range 31 {

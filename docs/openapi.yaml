@@ -486,7 +486,12 @@ paths:
       responses: *change
     put:
       operationId: replaceStoreObjects
-      parameters: [*paths]
+      parameters:
+        - *paths
+        - name: allow-empty
+          in: query
+          description: A list without objects withdraws all. Otherwise it gets status 400.
+          schema: {type: boolean, default: false}
       tags: [http]
       summary: Replace all objects of a store.
       description: >-

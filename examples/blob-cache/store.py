@@ -48,7 +48,7 @@ class Daemon:
         self.call("PUT", self.store, json.dumps({"url": url}))
 
     def replace(self, hashes):
-        self.call("PUT", self.store + "/objects", "\n".join(hashes) + "\n")
+        self.call("PUT", self.store + "/objects?allow-empty=true", "\n".join(hashes) + "\n")
 
     def add(self, sha256):
         self.call("POST", self.store + "/objects", json.dumps({"objects": [sha256]}))
