@@ -71,6 +71,8 @@ func TestServiceMappings(t *testing.T) {
 		"connect: {db: {listen: 1, grace: 30}}":         "want a duration",
 		"exposes: {x: 1}":                               `:1: unknown key "exposes" (known:`,
 		"exposes: [{x: 1}]":                             `:1: unknown key "exposes" (known:`,
+		"http_hosts: [*.a.test]":                        "quote values",
+		"http_hosts: *a":                                "quote values",
 		"zone: {x: 1}":                                  "zone takes a single value",
 		"proxy: localhost":                              "want a port",
 		"proxy: 1\nproxy_names: [db, DB peer=ID]":       "listed twice",

@@ -84,6 +84,8 @@ func withFileAndLine(file string, err error) error {
 	switch text := err.Error(); {
 	case strings.HasSuffix(text, "cannot start any token"):
 		err = fmt.Errorf("%w: indent with spaces instead of tabs, and quote values that begin with a symbol", err)
+	case strings.HasSuffix(text, "expected alphabetic or numeric character"), strings.Contains(text, "unknown anchor"):
+		err = fmt.Errorf("%w: quote values that begin with * or &, as in \"*.example.org\"", err)
 	case strings.HasSuffix(text, "could not find expected ':'"):
 		err = fmt.Errorf("%w: a key needs a colon and a space", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"net/url"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -15,11 +16,18 @@ import (
 // Hosts lists trusted host names, as patterns of path.Match.
 type Hosts []string
 
-// Check returns an error if an entry is not a host name, an IP address or a pattern.
+// namePattern matches labels of ASCII characters, wildcards and character classes.
+var namePattern = regexp.MustCompile(`^(([\w*?-]|\[\^?[\w-]+\])+\.?)+$`)
+
+// Check returns an error if an entry is not a host name, an IP address or a pattern, in the form in
+// which clients send hosts.
 func (h Hosts) Check() error {
 	for _, pattern := range h {
-		if _, err := path.Match(pattern, ""); err != nil || pattern == "" || (strings.ContainsAny(pattern, ":/@ ") && net.ParseIP(pattern) == nil) {
-			return fmt.Errorf("%q: want a host name without a scheme or port, such as app.example.org or *.example.org", pattern)
+		if ip := net.ParseIP(pattern); ip != nil && strings.EqualFold(ip.String(), pattern) {
+			continue
+		}
+		if _, err := path.Match(pattern, ""); err != nil || !namePattern.MatchString(pattern) {
+			return fmt.Errorf("%q: want one ASCII host name without a scheme or port, such as app.example.org, or *.example.org for all subdomains", pattern)
 		}
 	}
 	return nil

@@ -74,7 +74,11 @@ func TestGuard(t *testing.T) {
 }
 
 func TestHostsCheck(t *testing.T) {
-	for entry, valid := range map[string]bool{"a.test": true, "*.a.test": true, "*": true, "fd00::1": true, "": false, "https://a.test": false, "a.test:80": false, "[": false} {
+	for entry, valid := range map[string]bool{
+		"a.test": true, "*.A.test.": true, "*": true, "fd00::1": true, "a_[0-9]?.test": true,
+		"": false, "https://a.test": false, "a.test:80": false, "[": false, "[a-]": false, "fd00:0::1": false,
+		".a.test": false, "a..test": false, "a.test,b.test": false, "{a,b}.test": false, "^a.test$": false, "bücher.test": false,
+	} {
 		if err := (httpcheck.Hosts{entry}).Check(); (err == nil) != valid {
 			t.Errorf("%q: %v", entry, err)
 		}
