@@ -201,7 +201,11 @@ func (g *getCommand) toDisk(ctx context.Context, old fs.FileInfo) error {
 		path = localpath.Join(g.to, g.guid.String())
 	}
 	to := download.Destination{Name: filepath.Base(path), Old: old, FolderOnly: g.folderOnly()}
-	to.Mask = sync.OnceValue(func() fs.FileMode { return g.fileMask(ctx) })
+	to.Mask = sync.OnceValue(func() fs.FileMode {
+		// Without a hint, the copy is private.
+		hints, _ := g.daemon.Hints(ctx, control.HintsRequest{Folder: g.guid, Paths: 1, File: true})
+		return folder.FileMask(hints.Modes)
+	})
 	to.Basis = func(tapestry.GUID) (delta.Basis, error) {
 		return delta.FileBasis(os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0))
 	}
@@ -257,16 +261,6 @@ func (g *getCommand) toDisk(ctx context.Context, old fs.FileInfo) error {
 		}
 	}
 	return g.printFile(shown, f.Fetched)
-}
-
-// fileMask returns the permissions that a copy of the file must lack.
-func (g *getCommand) fileMask(ctx context.Context) fs.FileMode {
-	hints, _ := g.daemon.Hints(ctx, control.HintsRequest{Folder: g.guid, Paths: 1, File: true})
-	if hints.Modes == nil && !g.JSON {
-		g.bar.Clear()
-		fmt.Fprintln(g.Err, "No server has reported who may read the file, so only you may. Releases up to 0.10.0 do not report it.")
-	}
-	return folder.FileMask(hints.Modes)
 }
 
 // parentDir returns the directory of path without symbolic links, and creates it on request.
