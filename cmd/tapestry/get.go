@@ -42,7 +42,7 @@ type getCommand struct {
 	cmd           *cobra.Command
 	to            string
 	share, dryRun bool
-	raw           bool
+	raw, yes      bool
 	exclude       []string
 	options       folder.Options
 
@@ -69,8 +69,9 @@ entry does not stop the others. Files and folders that are private at their sour
 
 --update replaces and deletes the files of an earlier get, once all new content has arrived. If
 one was edited, nothing changes; --force overwrites it, or keeps it if the folder no longer has
-it. A version that has no file in common with the copy needs --delete. An update does not read
-files whose inode, size and times are unchanged; --checksum does.
+it. An update that would delete more than half of the copy's files or bytes asks first, and
+needs --yes or --delete without a terminal. An update does not read files whose inode, size and
+times are unchanged; --checksum does.
 
 --update --delete makes any directory exactly equal to the folder. It overwrites your edits and
 deletes all extra files, so try --dry-run first. It spares state directories and the homes of
@@ -93,6 +94,7 @@ repeated. --timeout limits only the time without data.`,
 	flags.BoolVar(&g.share, "share", false, "also serve what was downloaded")
 	flags.BoolVar(&g.options.Update, "update", false, "make an earlier copy equal to this version")
 	flags.BoolVar(&g.options.Delete, "delete", false, "with --update, also discard local edits and extra files")
+	flags.BoolVar(&g.yes, "yes", false, "let --update delete more than half of the copy without asking")
 	flags.StringArrayVar(&g.exclude, "exclude", nil, "neither write nor delete names that match this pattern, or paths if it has a slash; repeatable")
 	flags.BoolVar(&g.options.Checksum, "checksum", false, "with --update, also read the files that seem unchanged")
 	flags.BoolVar(&g.options.Perms, "perms", false, "give existing entries the source's permissions for group and others, adding only what the umask allows")
@@ -135,6 +137,7 @@ func (g *getCommand) run(name string) (err error) {
 	// Handle SIGTERM too, so that a file that cannot be resumed is removed.
 	ctx, stop := signal.NotifyContext(g.cmd.Context(), syscall.SIGTERM)
 	defer stop()
+	g.cmd.SetContext(ctx)
 	g.bar = g.NewBar()
 	defer g.bar.Clear()
 	if inOrder {
@@ -148,6 +151,7 @@ func (g *getCommand) run(name string) (err error) {
 		g.options.Records = filepath.Join(cfg.State, "copies")
 	}
 	g.options.IsStateDir = state.IsDir
+	g.options.Confirm = g.confirmLoss
 	g.options.Umask = folder.Umask()
 	g.getter = g.newGetter()
 	err = g.toDisk(ctx, info)

@@ -22,7 +22,6 @@ type comparison struct {
 	options   Options
 	record    *Record // nil if none can be kept
 	history   history
-	unrelated bool // see recorder
 	guard     *guard
 
 	plan    *plan
@@ -230,6 +229,7 @@ func (c *comparison) compareListed(p string, entries []*Entry, private bool) err
 		c.missing(p, entries, private)
 		return c.visitDir(o, false, func() error { return c.clearDir(o) })
 	}
+	c.plan.held.add(o)
 	former, _ := c.history.at(p)
 	if o.mayEqual(want) {
 		err = c.stamps.identify(o, &want)
@@ -393,6 +393,7 @@ func (c *comparison) compareFormerDir(o *occupant) (deleted bool, err error) {
 // With Options.Delete, any file goes.
 func (c *comparison) compareFormerFile(o *occupant, former []Entry) error {
 	c.plan.occupied = true
+	c.plan.held.add(o)
 	c.plan.older = append(c.plan.older, former...)
 	c.sources.spare = append(c.sources.spare, o)
 	if len(former) > 0 || c.sources.isPublic(o) { // A server learns which blocks a basis has.
@@ -413,11 +414,8 @@ func (c *comparison) compareFormerFile(o *occupant, former []Entry) error {
 			return err
 		}
 	}
-	switch i := slices.IndexFunc(former, o.equals); {
-	case i >= 0 && c.unrelated && former[i].hasData():
-		c.plan.conflicts.Unrelated = true
-		c.plan.conflicts.add(o.path, false)
-	case i >= 0:
+	switch {
+	case slices.ContainsFunc(former, o.equals):
 		c.plan.deletions = append(c.plan.deletions, o)
 	case c.options.Force: // From now on, it is the user's.
 		c.plan.older = c.plan.older[:len(c.plan.older)-len(former)]

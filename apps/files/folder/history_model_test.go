@@ -87,38 +87,30 @@ func (w *world) checkReadOnly(crashed bool, before, got map[string]node) {
 	}
 }
 
-// recurs reports whether a non-empty file of tree has its path or its content in the version.
-func (w *world) recurs(tree map[string]node) bool {
-	for p, old := range tree {
-		for q, n := range w.want {
-			if old.hasData() && n.hasData() && (p == q || old.data == n.data) {
-				return true
-			}
-		}
+// checkConsent checks that an update has asked before it deleted most files or bytes of the tree.
+func (w *world) checkConsent(a attempt, before, got map[string]node) {
+	if w.asked || a.Delete || a.editAt > 0 || w.interrupted || w.discarding {
+		return
 	}
-	return false
-}
-
-func (n node) hasData() bool { return n.mode.IsRegular() && n.data != "" }
-
-// checkUnrelated checks that only Delete removes files for a version that shares no path and no
-// content with those before it.
-func (w *world) checkUnrelated(a attempt, undisturbed bool, before, got map[string]node) {
-	related := slices.ContainsFunc(w.offered, func(old map[string]node) bool {
-		for p, n := range old {
-			if now, ok := w.want[p]; ok && !(n.mode.IsDir() && now.mode.IsDir()) {
-				return true
-			}
-		}
-		return w.recurs(old)
-	})
+	contents := make(map[string]bool)
+	for _, n := range w.want {
+		contents[n.data] = true
+	}
+	var files, size int // what is lost, less what is not
 	for p, n := range before {
-		if _, listed := w.want[p]; !related && !listed && !a.Delete && a.editAt == 0 && n.hasData() && got[p].data != n.data {
-			w.Fatalf("%q is lost to an unrelated version", p)
+		if n.mode.IsDir() {
+			continue
+		}
+		sign := -1
+		if _, exists := got[p]; !exists && !contents[n.data] {
+			sign = 1
+		}
+		files += sign
+		if n.mode.IsRegular() {
+			size += sign * len(n.data)
 		}
 	}
-	if undisturbed && a.Delete && len(a.exclude) == 0 {
-		w.offered = nil
+	if files > 0 || size > 0 {
+		w.Fatal("most of the copy is lost without consent")
 	}
-	w.offered = append(w.offered, w.want)
 }

@@ -75,7 +75,7 @@ type world struct {
 	published map[string]bool   // the content of all versions
 	mine      map[string]string // the user's files
 	myDirs    map[string]bool   // the user's directories
-	offered   []map[string]node // the versions that may be on record
+	asked     bool              // the latest run has asked for consent, which the user always gives
 	// discarding means that a run with Delete has begun, which only another one completes.
 	discarding  bool
 	interrupted bool // see switching
@@ -300,6 +300,11 @@ func (w *world) run(a attempt) (crashed bool, err error) {
 	folder.Must(w, a.Exclude.Add(a.exclude))
 	a.Records = w.records
 	a.Umask = umask
+	w.asked = false
+	a.Confirm = func(*folder.LossError) error {
+		w.asked = true
+		return nil
+	}
 	v := w.version
 	if a.disputed {
 		v = w.disputedVersion()
@@ -327,6 +332,7 @@ func (w *world) get(a attempt) {
 		w.checkReadOnly(crashed, before, got)
 	}
 	w.checkExcluded(a, before, got)
+	w.checkConsent(a, before, got)
 	undisturbed := !crashed && a.editAt == 0 && err == nil
 	w.interrupted = !(a.Update && undisturbed) && (w.switching() || (a.Update && a.editAt > 0))
 	if a.Delete {
@@ -336,8 +342,7 @@ func (w *world) get(a attempt) {
 		maps.DeleteFunc(w.mine, func(p, _ string) bool { return !a.excludes(p) })
 		maps.DeleteFunc(w.myDirs, func(p string, _ bool) bool { return !got[p].mode.IsDir() })
 	}
-	refusal, conflict := errors.AsType[*folder.ConflictError](err)
-	w.checkUnrelated(a, undisturbed, before, got)
+	conflict := errors.As(err, new(*folder.ConflictError))
 	hadVersion := slices.ContainsFunc(slices.Collect(maps.Values(before)), func(n node) bool { return n.data != "" && w.published[n.data] })
 	switch {
 	case crashed || a.editAt > 0:
@@ -346,7 +351,6 @@ func (w *world) get(a attempt) {
 	case err == nil:
 		w.checkModes(a, before, got)
 		w.checkEqual(a, got)
-	case conflict && refusal.Unrelated && !a.Delete && (edited || len(a.exclude) > 0 || !w.recurs(before)) && maps.Equal(before, got):
 	case conflict && w.excludedInTheWay(a, before):
 	case conflict && (a.Delete || (a.Update && !edited && !w.discarding)):
 		w.Fatal("a conflict without a local edit")

@@ -104,7 +104,7 @@ func TestRandomFoldersInOneDirectory(t *testing.T) {
 	for _, seed := range sizetest.Search(t, 0, 10) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
-			r := &replica{t, t.TempDir(), Options{Force: true, Records: t.TempDir()}}
+			r := &replica{t, t.TempDir(), Options{Force: true, Confirm: agree, Records: t.TempDir()}}
 			var files [3][]string
 			latest, added := -1, ""
 			for step := range 12 {
@@ -141,65 +141,52 @@ func TestRandomFoldersInOneDirectory(t *testing.T) {
 	}
 }
 
-func TestUpdateOfOnlyHiddenFilesIsRelatedByPath(t *testing.T) {
-	r := newReplica(t, build(t, ".bashrc", "1", ".config/app.yml", "2", ".inputrc", "3"))
-	next := build(t, ".bashrc", "4", ".config/app.yml", "5")
-	r.get(next)
-	wantTree(t, r.dir, dump(t, next))
-}
-
-func TestUpdateToUnrelatedVersionNeedsDelete(t *testing.T) {
-	photos := []string{"d/1", "one", "d/2", "two", ".keep", "", ".DS_Store", "a", ".git/HEAD", "b", "d/Thumbs.db", "c", "Desktop.ini", "d"}
-	gitFiles := []string{".gitignore", "e", ".git/objects/info/packs", "f", ".git/objects/e6/9de29bb2d1d6434b8b29ae775ad8c2e48c5391", "g"}
-	photos = append(append(photos, gitFiles...), ".config/a", "h", ".git/objects/ab/cd", "i")
+func TestUpdateNeedsConsentToDeleteMost(t *testing.T) {
+	old := []string{"a", "1", "b", "2", "d/c", "3", "large", "45678"}
 	for name, c := range map[string]struct {
-		next    []string
-		related bool
+		next []string
+		lost Amount // zero if the update needs no consent
 	}{
-		"other files":        {next: []string{"text", "3"}},
-		"no files":           {},
-		"same directory":     {next: []string{"d/3", "three"}},
-		"same empty file":    {next: []string{"text", "3", ".keep", ""}},
-		"incidental paths":   {next: []string{"text", "3", ".DS_Store", "w", ".git/HEAD", "x", "d/Thumbs.db", "y", "Desktop.ini", "z"}},
-		"incidental content": {next: []string{"text", "3", ".DS_Store", "a", ".git/HEAD", "b", "d/Thumbs.db", "c", "Desktop.ini", "d"}},
-		"Git's boilerplate":  {next: gitFiles},
-		"hidden path":        {next: []string{".config/a", "new"}},
-		"hidden content":     {next: []string{".config/b", "h"}},
-		"hidden file":        {[]string{".config/a", "h"}, true},
-		"Git object":         {[]string{".git/objects/ab/cd", "i"}, true},
-		"one path recurs":    {[]string{"d/1", "new"}, true},
-		"a new type":         {[]string{"d", "->e", "e/1", "new"}, true},
-		"one content recurs": {[]string{"renamed", "one"}, true},
+		"empty version":      {nil, Amount{4, 8}},
+		"one common name":    {[]string{"a", "9", "new", "0"}, Amount{3, 7}},
+		"half of the files":  {[]string{"a", "1", "large", "45678"}, Amount{}},
+		"most files":         {[]string{"large", "45678"}, Amount{3, 3}},
+		"most bytes":         {old[:6], Amount{1, 5}},
+		"all renamed":        {[]string{"e/a", "1", "e/b", "2", "c", "3", "d", "45678"}, Amount{}},
+		"all rewritten":      {[]string{"a", "", "b", "x", "d/c", "y", "large", "z"}, Amount{}},
+		"other kinds":        {[]string{"a", "/", "b", "->a", "d", "x", "large", "45678"}, Amount{3, 3}},
+		"moved to exclusion": {append(old[:6:6], "skip", "45678"), Amount{1, 5}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newReplica(t, build(t, photos...))
+			r := newReplica(t, build(t, old...))
+			must(t, r.Exclude.Add([]string{"skip"}))
 			next := build(t, c.next...)
-			if !c.related {
+			r.Confirm = nil
+			if c.lost != (Amount{}) {
 				for _, r.Force = range []bool{false, true} {
 					_, err := Prepare(t.Context(), r.dir, describe(t, next), r.Options)
-					if conflict, ok := errors.AsType[*ConflictError](err); !ok || !conflict.Unrelated {
-						t.Fatalf("Prepare = %v, want a conflict", err)
+					if loss, ok := errors.AsType[*LossError](err); !ok || loss.Lost != c.lost || loss.Total != (Amount{4, 8}) {
+						t.Fatalf("Prepare = %v, want a loss of %v", err, c.lost)
 					}
-					wantTree(t, r.dir, dump(t, build(t, photos...)))
+					wantTree(t, r.dir, dump(t, build(t, old...)))
 				}
-				r.Delete = true
+				r.Confirm = agree
 			}
 			r.get(next)
+			must(t, os.RemoveAll(filepath.Join(next, "skip")))
 			wantTree(t, r.dir, dump(t, next))
 		})
 	}
 }
 
-func TestUpdateWithLittleInCommon(t *testing.T) {
-	for name, versions := range map[string][2][]string{
-		"renamed by a build": {{"index.html", "1", "a1.js", "2", "b1.js", "3"}, {"index.html", "4", "a2.js", "5", "b2.js", "6"}},
-		"only hidden files":  {{".bashrc", "1", ".vimrc", "2", ".config/old", "3"}, {".bashrc", "4", ".vimrc", "2"}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			r := newReplica(t, build(t, versions[0]...))
-			next := build(t, versions[1]...)
-			r.get(next)
-			wantTree(t, r.dir, dump(t, next))
-		})
+// The update deletes exactly half of the bytes, which is more than half once "a" has shrunk.
+func TestInterruptedUpdateNeedsNoConsent(t *testing.T) {
+	next := build(t, "a", "1")
+	for at, crashed := 0, true; crashed; at++ {
+		r, steps := newReplica(t, build(t, "a", "22", "b", "33")), 0
+		r.Confirm = nil
+		crashed = crashes(func() bool { steps++; return steps > at }, func() { r.get(next) })
+		r.get(next)
+		wantTree(t, r.dir, dump(t, next))
 	}
 }

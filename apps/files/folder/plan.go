@@ -38,6 +38,7 @@ type plan struct {
 	respelled map[string]string // for new paths, the outgoing name that differs only in case
 	older     []Entry           // the entries of earlier versions that must stay on record
 	found     []*Entry          // the entries that the user has put in place, or may have
+	held      Amount            // the existing files and links at the paths of this version or an earlier one
 	conflicts ConflictError
 	occupied  bool // the directory holds a part of this version or of an earlier one
 	mixed     bool // it may also hold other downloaded folders

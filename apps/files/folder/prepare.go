@@ -14,8 +14,10 @@ type Options struct {
 	Force bool
 	// Update replaces and deletes the unchanged entries of earlier versions. The tree does not change
 	// until all new files are staged. A read-only tree is changed too, and stays read-only.
-	// Deleting files for a version that has none of their paths or contents is a conflict.
 	Update bool
+	// Confirm is called before an update without Delete changes anything, if it would delete more
+	// than half of the copy. An error ends the update, as does a nil Confirm.
+	Confirm func(*LossError) error
 	// Delete makes an update replace and delete all entries that differ from the version, including
 	// the user's. It spares state directories, the homes of login accounts, and mount points that the
 	// version lacks, and then ends with an [*InexactError].
@@ -67,7 +69,7 @@ type Preview struct {
 }
 
 // DryRun is like [Prepare], but writes nothing, and dir need not exist. It returns a preview also
-// with a [*ConflictError].
+// with a [*ConflictError] or a [*LossError].
 func DryRun(ctx context.Context, dir string, v Version, options Options) (*Preview, error) {
 	t, err := newTarget(ctx, v, options)
 	if err != nil {
@@ -99,7 +101,7 @@ func DryRun(ctx context.Context, dir string, v Version, options Options) (*Previ
 			p.Missing += b.entries[0].Size
 		}
 	}
-	return p, errors.Join(t.plan.conflicts.orNil(), cmp.Or(t.report.failure(), t.inexact()))
+	return p, errors.Join(t.checkPlan(), cmp.Or(t.report.failure(), t.inexact()))
 }
 
 // attach opens the directory and its record, and selects the entries for it.
@@ -143,7 +145,6 @@ func (t *Target) compare() error {
 	top := newOccupant("", info)
 	own, excluded, dropped := t.recorder.selectHistory(t.selection)
 	c := t.newComparison(own, newGuard(t.options))
-	c.unrelated = t.recorder.unrelated && !t.options.Delete
 	return c.run(top, excluded, dropped)
 }
 
@@ -152,7 +153,7 @@ func (t *Target) prepare() error {
 	if err := t.compare(); err != nil {
 		return err
 	}
-	if err := t.plan.conflicts.orNil(); err != nil {
+	if err := t.checkPlan(); err != nil {
 		return err
 	}
 	if err := t.recorder.handle(t.readOnly.save()); err != nil {

@@ -15,8 +15,7 @@ type recorder struct {
 	update   bool // Options.Update
 	required bool // the restore fails without a record
 
-	record    *Record // nil if none can be kept
-	unrelated bool    // the version has nothing in common with the record; set by selectHistory
+	record *Record // nil if none can be kept
 }
 
 // load reads the record of dir from the directory store.
@@ -47,6 +46,12 @@ func (rec *recorder) save(p *plan, switching bool) error {
 	return rec.handle(rec.record.save(rec.version, p, switching))
 }
 
+// resumes reports whether the restore completes an interrupted switch to its version.
+func (rec *recorder) resumes() bool {
+	r := rec.record
+	return rec.update && r != nil && r.Switching && bytes.Equal(r.Manifest, rec.version.Manifest)
+}
+
 // selectHistory returns the history of the selected entries, and apart from it that of the excluded
 // paths. dropped reports that the record has more, which may belong to another folder.
 func (rec *recorder) selectHistory(selected *selection) (h, excluded history, dropped bool) {
@@ -55,7 +60,7 @@ func (rec *recorder) selectHistory(selected *selection) (h, excluded history, dr
 		return nil, nil, false
 	}
 	same := bytes.Equal(r.Manifest, rec.version.Manifest)
-	resumes := same && r.Switching && rec.update
+	resumes := rec.resumes()
 	latest := r.written()
 	h = latest
 	for _, e := range r.older {
@@ -69,7 +74,6 @@ func (rec *recorder) selectHistory(selected *selection) (h, excluded history, dr
 	h, excluded = h.without(selected.excludes)
 	// An update says that the version belongs to a folder in the directory, but not to which.
 	unambiguous := rec.update && !r.Mixed && !dropped
-	rec.unrelated = !same && !h.sharesAny(selected.entries) && !excluded.sharesAny(selected.excluded)
 	sameFolder := same || unambiguous || h.resembles(selected.entries)
 	if sameFolder || (rec.update && rec.overlapsOnly(h, selected.entries)) {
 		return h, excluded, dropped

@@ -62,8 +62,6 @@ type ConflictError struct {
 	Edited []string
 	// Mixed means that the paths may be from a folder that is no longer on record.
 	Mixed bool
-	// Unrelated means that an update would delete files of a copy that shares none with the version.
-	Unrelated bool
 }
 
 // Error lists the first few paths.
@@ -82,9 +80,6 @@ func (e *ConflictError) Error() string {
 	}
 	if len(e.Paths) > limit {
 		list = append(list, fmt.Sprintf("and %d more", len(e.Paths)-limit))
-	}
-	if e.Unrelated {
-		return "this version has no file in common with the copy, which would lose " + strings.Join(list, ", ")
 	}
 	return "other content is in the way: " + strings.Join(list, ", ")
 }

@@ -41,8 +41,10 @@ type replica struct {
 	Options
 }
 
+func agree(*LossError) error { return nil }
+
 func newReplica(t *testing.T, src string) *replica {
-	r := &replica{t, t.TempDir(), Options{Update: true, Records: t.TempDir()}}
+	r := &replica{t, t.TempDir(), Options{Update: true, Confirm: agree, Records: t.TempDir()}}
 	r.get(src)
 	return r
 }
@@ -287,7 +289,7 @@ func TestUpdateKeepsFilesThatItFound(t *testing.T) {
 		"force":               {had: mine, version: more, force: true, adopted: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := &replica{t, t.TempDir(), Options{Update: true, Force: c.force, Records: t.TempDir()}}
+			r := &replica{t, t.TempDir(), Options{Update: true, Force: c.force, Confirm: agree, Records: t.TempDir()}}
 			if c.recorded {
 				r.get(build(t))
 			}
