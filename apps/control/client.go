@@ -241,5 +241,9 @@ func (c *Client) send(r *http.Request) (*http.Response, error) {
 	} else if err != nil {
 		return nil, c.translateDisconnect(fmt.Errorf("daemon response %s: %w", response.Status, err))
 	}
+	if failure.Sensitive != nil {
+		failure.Sensitive.Message = failure.Error.Message
+		return nil, failure.Sensitive
+	}
 	return nil, explainUnknownOption(&failure.Error)
 }

@@ -153,7 +153,8 @@ func timeoutOf(r *http.Request) (time.Duration, error) {
 
 // errorBody is the JSON form of an error response.
 type errorBody struct {
-	Error Error `json:"error"`
+	Error     Error           `json:"error"`
+	Sensitive *SensitiveError `json:"sensitive,omitempty"`
 }
 
 func writeError(w http.ResponseWriter, err error) {
@@ -161,7 +162,8 @@ func writeError(w http.ResponseWriter, err error) {
 	if after := retryAfter(err); after > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(after.Seconds()))))
 	}
-	writeJSON(w, code.status(), errorBody{Error{code, err.Error()}})
+	sensitive, _ := errors.AsType[*SensitiveError](err)
+	writeJSON(w, code.status(), errorBody{Error{code, err.Error()}, sensitive})
 }
 
 // retryAfter returns the retry delay that err carries, or 0.

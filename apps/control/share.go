@@ -62,6 +62,22 @@ type Skipped struct {
 	Reason string `json:"reason"`
 }
 
+// A SensitiveError reports that a request to share or publish has changed nothing, because entries
+// may hold secrets.
+type SensitiveError struct {
+	Message string `json:"-"`
+	// Patterns match all these entries. There are none if a command line could not hold them.
+	Patterns []string `json:"patterns"`
+	// OnlyInclude means that a path of the request is itself among them, and cannot be excluded.
+	OnlyInclude bool `json:"only_include,omitempty"`
+}
+
+// Error returns the message.
+func (e *SensitiveError) Error() string { return e.Message }
+
+// Unwrap returns an Error with the code BadRequest.
+func (e *SensitiveError) Unwrap() error { return Errorf(BadRequest, "%s", e.Message) }
+
 // ManifestName returns where a daemon stores the manifest of dir, relative to its state directory.
 func ManifestName(dir string) string {
 	return filepath.Join("folders", tapestry.GUIDFromBytes([]byte(filepath.Clean(dir))).String())

@@ -176,7 +176,7 @@ func TestRestoredState(t *testing.T) {
 	f.must(f.restart())
 	secret := f.d.guard.private.Secrets[0]
 	shared := control.ShareRequest{Dir: t.TempDir()}
-	f.must(os.WriteFile(filepath.Join(shared.Dir, "a"), []byte("a"), 0o600))
+	f.must(os.WriteFile(filepath.Join(shared.Dir, "a"), []byte("a"), 0o666))
 	_, err := f.d.files.Share(t.Context(), shared)
 	f.must(err)
 	f.stop()

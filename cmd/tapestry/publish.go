@@ -28,9 +28,10 @@ SHA-256. The daemon serves files in place, across restarts, and withdraws them w
 changed or missing. Publishing is idempotent.
 
 Unreadable files are reported and skipped. Symbolic links inside directories and daemon state
-directories are skipped too. If entries may hold secrets, they are listed as by "tapestry share",
-and nothing changes. Name them with --exclude or --include, each time. Only a file that is
-served already and has not changed is not searched for an invitation again.
+directories are skipped too. If entries are hidden, have fewer readers than the directory that
+you name, or are tapestry's credentials, they are listed and nothing changes. Name them with
+--exclude or --include, each time; the error has both commands. Only a file that is served
+already and has not changed is not searched for an invitation again.
 
 --from and --app publish another local application's objects. The list may have sha256sum
 output, blank lines and # comments. IPFS clients find the objects of "--app providers"; for
@@ -57,7 +58,7 @@ Kubo, use "tapestry daemon --ipfs".`,
 			a, err := client.Publish(bar.Watch(cmd.Context()), q)
 			bar.Clear()
 			if err != nil {
-				return markInaccessible(err, err.Error(), q.Paths...)
+				return explainRefusal(err, q.Paths...)
 			}
 			if err := c.Print(a, func(w io.Writer) { publishTable(w, a) }); err != nil {
 				return err

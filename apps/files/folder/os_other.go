@@ -32,6 +32,8 @@ func ownerOf(fs.FileInfo) owner { return owner{} }
 
 func (owner) isUser() bool { return true }
 
+func (owner) hasGroupOf(owner) bool { return true }
+
 func (owner) passTo(*os.File) (user, group bool) { return true, true }
 
 func (owner) protectedHome() string { return "" }

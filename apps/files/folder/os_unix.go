@@ -33,6 +33,8 @@ func ownerOf(info fs.FileInfo) owner {
 // isUser reports whether o is the user of this process.
 func (o owner) isUser() bool { return o.user == syscall.Geteuid() }
 
+func (o owner) hasGroupOf(other owner) bool { return o.group == other.group }
+
 // checkWriteAccess returns an error if this process may not write to dir.
 func checkWriteAccess(dir string) error {
 	return unix.Faccessat(unix.AT_FDCWD, dir, unix.W_OK, unix.AT_EACCESS)

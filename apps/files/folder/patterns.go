@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"unicode"
 )
 
 // A pattern matches its glob, and the name or path that it spells, such as "pages/[id]".
@@ -40,6 +41,20 @@ func ParsePatterns(texts []string) (all Patterns, err error) {
 	}
 	return all, nil
 }
+
+// QuotePattern returns a pattern that matches the slash-separated path p. It has a wildcard for
+// each character that a terminal cannot show.
+func QuotePattern(p string) string {
+	return strings.Map(func(r rune) rune {
+		if r == unicode.ReplacementChar || !unicode.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, globQuoter.Replace(p))
+}
+
+// globQuoter prefers classes to backslashes, which separate the elements of a path on Windows.
+var globQuoter = strings.NewReplacer("*", "[*]", "?", "[?]", "[", "[[]", `\`, `\\`)
 
 // ResolvePatterns checks the patterns that a user has given for dir. Some may be paths of this
 // host, absolute or from the working directory, so it adds the patterns that match those in dir.

@@ -18,12 +18,11 @@ type Scanner struct {
 	// Exclude holds patterns with *, ? and [], as in a shell. One without a slash matches a name at
 	// any depth, and one with a slash matches the path from the top. A trailing slash is ignored.
 	Exclude []string
-	// Screen, if not nil, finds the sensitive entries, except in those that Include matches.
+	// Screen, if not nil, makes the scan leave out the [Sensitive] entries.
 	Screen  *Screen
 	Include []string // like Exclude; "." is only the top itself
 	// FollowLinks replaces the symbolic links that leave the tree with their targets. It follows no
-	// link into an excluded path, or into a directory that SkipDir rejects. Screen judges an entry
-	// by its own path and by that of its target.
+	// link into an excluded path, or into a directory that SkipDir rejects.
 	FollowLinks bool
 	// SkipDir, if not nil, returns a reason to leave out a directory and its content, or "". The
 	// path has no symbolic links.
@@ -43,12 +42,12 @@ type Listing struct {
 	// The entries are in canonical order, and only known files have a SHA256. A directory has an
 	// entry only if nothing in it is listed.
 	*Manifest
-	Skipped      []Skipped // excluded entries, special files and the temporary files of a [Target]
-	Excluded     []string  // the paths of Skipped that a pattern matches
-	Unreadable   []Skipped // including links that cannot be followed
-	Sensitive    []Skipped // see Scanner.Screen
-	OutsideLinks []string  // the listed links that leave the tree
-	Followed     []string  // the links that are listed as their targets
+	Skipped      []Skipped   // excluded entries, special files and the temporary files of a [Target]
+	Excluded     []string    // the paths of Skipped that a pattern matches
+	Unreadable   []Skipped   // including links that cannot be followed
+	Sensitive    []Sensitive // see Scanner.Screen
+	OutsideLinks []string    // the listed links that leave the tree
+	Followed     []string    // the links that are listed as their targets
 
 	unlistable []string // those of Skipped that are neither excluded nor temporary
 }
@@ -86,25 +85,17 @@ func (c Scanner) Scan(ctx context.Context, dir string) (Listing, error) {
 	if err := cmp.Or(excludeErr, includeErr, topErr, err); err != nil {
 		return Listing{}, err
 	}
-	s := scan{Scanner: c, Manifest: new(Manifest), top: top, patterns: patterns, include: include, size: len(header)}
+	s := scan{Scanner: c, Manifest: new(Manifest), top: top, topInfo: info, patterns: patterns, include: include, size: len(header)}
 	s.absolute = slices.DeleteFunc(slices.Clone(patterns), func(p pattern) bool { return !isRooted(p.text) || !strings.Contains(p.literal, "/") })
 	s.Entries = slices.Grow(s.Entries, c.Expected)
 	s.known = slices.Grow(s.known, c.Expected)
-	isFile := !info.IsDir() && c.Visit != nil
-	for _, p := range []string{dir, top} {
-		if isFile {
-			p = filepath.Dir(p)
-		}
-		if name := filepath.Base(p); isHidden(name) && !include.Covers(".") && !include.Covers(name) {
-			s.name = path.Join(s.name, name)
-		}
-	}
-	if isFile {
+	s.screenTop(dir)
+	if !info.IsDir() && c.Visit != nil {
 		err = s.add(ctx, position{path: filepath.Base(dir), osPath: top}, fs.FileInfoToDirEntry(info))
 		return s.Listing, err
 	}
 	children, err := os.ReadDir(top)
-	if err == nil && !s.isSensitive(position{path: ".", osPath: top}, info) {
+	if err == nil {
 		err = s.walk(ctx, position{osPath: top, base: top}, children)
 	}
 	return s.Listing, err
@@ -115,7 +106,7 @@ type scan struct {
 	Scanner
 	Listing
 	top      string
-	name     string // of the directory that has the entries, as given and as resolved, if it counts for the screen
+	topInfo  fs.FileInfo
 	patterns Patterns
 	include  Patterns
 	absolute Patterns // those that may be paths of this host, behind a link
@@ -206,7 +197,7 @@ func (s *scan) add(ctx context.Context, at position, d fs.DirEntry) error {
 		return fmt.Errorf("%q: %w", at.path, err)
 	}
 	if d.Type()&fs.ModeSymlink != 0 && !d.IsDir() {
-		return s.addLink(ctx, at)
+		return s.addLink(ctx, at, d)
 	}
 	info, err := d.Info()
 	if err != nil {
@@ -231,25 +222,6 @@ func (s *scan) add(ctx context.Context, at position, d fs.DirEntry) error {
 		}
 	}
 	return s.list(e)
-}
-
-// isSensitive reports whether the screen rejects an entry, and if so records it.
-func (s *scan) isSensitive(at position, info fs.FileInfo) bool {
-	if s.Screen == nil {
-		return false
-	}
-	target := at.path
-	if len(at.via) > 0 {
-		target, _ = relative(s.top, at.osPath)
-	} else if at.osPath == s.top && !info.IsDir() {
-		target = filepath.Base(s.top)
-	}
-	reason := s.Screen.Reason(at.osPath, info, path.Join(s.name, at.path), filepath.ToSlash(target))
-	if reason == "" || s.include.Covers(at.path) {
-		return false
-	}
-	s.Sensitive = append(s.Sensitive, Skipped{at.path, reason})
-	return true
 }
 
 func (s *scan) addDir(ctx context.Context, at position) error {

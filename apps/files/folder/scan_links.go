@@ -13,16 +13,27 @@ import (
 var errCycle = errors.New("the link leads to a directory that contains it")
 
 // addLink lists a symbolic link, or what it leads to.
-func (s *scan) addLink(ctx context.Context, at position) error {
+func (s *scan) addLink(ctx context.Context, at position, d fs.DirEntry) error {
 	target, err := os.Readlink(at.osPath)
 	if err != nil {
 		s.AddUnreadable(at.path, err)
 		return nil
 	}
-	if leaves(at, target) {
-		if s.FollowLinks {
-			return s.follow(ctx, at)
+	isOutside := leaves(at, target)
+	if isOutside && s.FollowLinks {
+		return s.follow(ctx, at)
+	}
+	if s.Visit == nil { // A visitor serves no links.
+		info, err := d.Info()
+		if err != nil {
+			s.AddUnreadable(at.path, err)
+			return nil
 		}
+		if s.isSensitive(at, info) {
+			return nil
+		}
+	}
+	if isOutside {
 		s.OutsideLinks = append(s.OutsideLinks, at.path)
 	}
 	return s.list(Entry{Path: at.path, Kind: Link, Target: filepath.ToSlash(target)})

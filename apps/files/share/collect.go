@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/tapestry-dolr/tapestry/apps/control"
 	"github.com/tapestry-dolr/tapestry/apps/files/content"
@@ -20,8 +21,9 @@ type collection struct {
 	items     []content.Item    // one that has yet to be hashed has only a name
 	failed    []control.Failure // unreadable files, and paths in which everything was skipped
 	skipped   []control.Skipped
-	sensitive []folder.Skipped
+	sensitive []folder.Sensitive
 	excluded  map[string]bool
+	several   bool // the request has more than one path
 
 	dirs []string // those of the paths that are directories with files
 	size int64    // of items
@@ -31,7 +33,7 @@ type collection struct {
 // directories. It follows a symbolic link only if it is one of the paths. It returns an error if
 // none of them is usable, or if an entry is sensitive.
 func (s *Service) collect(ctx context.Context, disk fs.StatFS, q control.PublishRequest, cache hashCache) (*collection, error) {
-	c := &collection{items: make([]content.Item, 0, len(cache.known)), excluded: map[string]bool{}}
+	c := &collection{items: make([]content.Item, 0, len(cache.known)), excluded: map[string]bool{}, several: len(q.Paths) > 1}
 	screen := cache.newScreen(q.Credentials)
 	for i, path := range q.Paths {
 		err := s.publishable(path)
@@ -86,8 +88,9 @@ func (c *collection) walk(ctx context.Context, path string, cache hashCache, sca
 	nameOf := func(string) string { return path }
 	info, err := os.Stat(path)
 	isDir := err == nil && info.IsDir()
+	dir := filepath.Dir(path)
 	if isDir {
-		dir := filepath.Clean(path)
+		dir = filepath.Clean(path)
 		nameOf = func(p string) string {
 			if p == "." {
 				return dir
@@ -118,7 +121,13 @@ func (c *collection) walk(ctx context.Context, path string, cache hashCache, sca
 		c.excluded[nameOf(p)] = true
 	}
 	for _, e := range l.Sensitive {
-		c.sensitive = append(c.sensitive, folder.Skipped{Path: nameOf(e.Path), Reason: e.Reason})
+		// A path from the top would match in all the request's paths. One of the host matches only
+		// here, provided that dir needs no quoting.
+		if top := filepath.ToSlash(dir); c.several && e.Pattern[0] == '/' && folder.QuotePattern(top) == top {
+			e.Pattern = strings.TrimSuffix(top, "/") + e.Pattern
+		}
+		e.Path = nameOf(e.Path)
+		c.sensitive = append(c.sensitive, e)
 	}
 	for _, e := range l.Unreadable {
 		c.fail(nameOf(e.Path), fmt.Errorf("%s: %s", nameOf(e.Path), e.Reason))

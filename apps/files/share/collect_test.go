@@ -58,7 +58,7 @@ func (g *growing) Read(p []byte) (int, error) {
 func TestCollectSkipsUnreadableFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"a", "gone", "growing", "secret", "z"} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(name), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(name), 0o666); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -95,7 +95,7 @@ func TestCollectSkipsUnreadableFiles(t *testing.T) {
 
 func TestCollectCancelsWithinLargeFile(t *testing.T) {
 	large := filepath.Join(t.TempDir(), "large")
-	if err := os.WriteFile(large, make([]byte, 1<<20), 0o600); err != nil {
+	if err := os.WriteFile(large, make([]byte, 1<<20), 0o666); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())

@@ -260,17 +260,6 @@ func listEntries(entries []folder.Skipped) string {
 	return text.String()
 }
 
-// sensitiveError returns nil if there are no entries.
-func sensitiveError(entries []folder.Skipped) error {
-	if len(entries) == 0 {
-		return nil
-	}
-	const text = "nothing has changed, because every member of the overlay could read these entries; " +
-		"what was shared or published earlier stays served until you exclude or unpublish it " +
-		"(--exclude PATH leaves one out, and --include PATH serves it nevertheless):"
-	return &control.Error{Code: control.BadRequest, Message: text + listEntries(entries)}
-}
-
 func (d *draft) unreadableError(q control.ShareRequest) error {
 	text := fmt.Sprintf("the folder is not shared, because %d of its entries cannot be read", len(d.Unreadable))
 	if q.Manifest == nil {

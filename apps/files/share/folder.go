@@ -53,7 +53,9 @@ func (s *Service) share(ctx context.Context, q control.ShareRequest, maxAnnounce
 	q.Dir = filepath.Clean(q.Dir)
 	former := s.shares.at(s.store.manifestPath(q.Dir))
 	d, err := s.listFolder(ctx, q, former)
-	if err != nil {
+	if errors.As(err, new(*control.SensitiveError)) {
+		return control.ShareReply{}, err
+	} else if err != nil {
 		return control.ShareReply{}, control.Errorf(control.BadRequest, "%v", err)
 	}
 	err = s.hashFiles(ctx, osFS{}, d)

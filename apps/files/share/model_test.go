@@ -48,7 +48,7 @@ func TestShareHistories(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			m := shareModel{newFileFixture(t), rand.New(rand.NewPCG(seed, 0)), map[string]modelFile{}, map[string]modelShare{}}
 			for _, dir := range modelDirs {
-				m.must(os.Mkdir(filepath.Join(m.dir, dir), 0o700))
+				m.must(os.Mkdir(filepath.Join(m.dir, dir), 0o777))
 			}
 			for step := range 150 {
 				m.step(step)

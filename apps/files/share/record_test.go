@@ -24,7 +24,7 @@ import (
 // fill writes files whose contents are their names.
 func (f *fileFixture) fill(names ...string) {
 	for _, name := range names {
-		f.must(os.MkdirAll(filepath.Dir(filepath.Join(f.dir, name)), 0o700))
+		f.must(os.MkdirAll(filepath.Dir(filepath.Join(f.dir, name)), 0o777))
 		f.write(name, name, longAgo)
 	}
 }
@@ -67,7 +67,7 @@ func TestShareOfReleaseIsMigrated(t *testing.T) {
 	manifest := f.shareAll(1, "cfg")
 	// Release 0.3.0 stores the same, but a file instead of the record. The time does not depend on
 	// clock ticks.
-	f.must(os.WriteFile(f.s.store.manifestPath(f.dir)+dirSuffix, []byte(f.dir), 0o600))
+	f.must(os.WriteFile(f.s.store.manifestPath(f.dir)+dirSuffix, []byte(f.dir), 0o666))
 	f.must(f.s.store.shares.Delete(t.Context(), shareKey(f.dir)))
 	stored := f.s.index.At(f.s.store.manifestPath(f.dir))[0]
 	f.must(f.s.store.write(t.Context(), listing{content.Restored(osFS{}, stored, time.Now().Add(time.Hour))}))
@@ -288,8 +288,8 @@ func TestEmptiedDirectoryIsNoMountPoint(t *testing.T) {
 	}
 }
 
-// Release 0.10.0 has shared secrets without asking. Such a folder opens whole, but needs a choice
-// for its next version.
+// Release 0.11.0 has shared hidden files without asking. Such a folder opens whole, but needs a
+// choice for its next version.
 func TestShareWithSecretOpensWhole(t *testing.T) {
 	f := newFileFixture(t)
 	f.fill("a", ".env")

@@ -69,7 +69,7 @@ func (f *fileFixture) restart() {
 
 func (f *fileFixture) write(name, data string, modified time.Time) {
 	path := filepath.Join(f.dir, name)
-	f.must(errors.Join(os.WriteFile(path, []byte(data), 0o600), os.Chtimes(path, modified, modified)))
+	f.must(errors.Join(os.WriteFile(path, []byte(data), 0o666), os.Chtimes(path, modified, modified)))
 }
 
 func (f *fileFixture) publish() {
@@ -184,14 +184,14 @@ func TestRestartAfterInterruptedPublish(t *testing.T) {
 func TestDirectoryRecordGoesWithItsLastFile(t *testing.T) {
 	f := newFileFixture(t)
 	dir, other, empty := t.TempDir(), t.TempDir(), t.TempDir()
-	f.must(os.Mkdir(filepath.Join(dir, "sub"), 0o700))
+	f.must(os.Mkdir(filepath.Join(dir, "sub"), 0o777))
 	files := []control.Object{
 		{GUID: guidOf("one"), Path: filepath.Join(dir, "a")},
 		{GUID: guidOf("two"), Path: filepath.Join(dir, "sub", "b")},
 	}
-	f.must(os.WriteFile(files[0].Path, []byte("one"), 0o600))
-	f.must(os.WriteFile(files[1].Path, []byte("two"), 0o600))
-	f.must(os.WriteFile(filepath.Join(other, "copy"), []byte("two"), 0o600))
+	f.must(os.WriteFile(files[0].Path, []byte("one"), 0o666))
+	f.must(os.WriteFile(files[1].Path, []byte("two"), 0o666))
+	f.must(os.WriteFile(filepath.Join(other, "copy"), []byte("two"), 0o666))
 	_, err := f.s.Publish(t.Context(), control.PublishRequest{Paths: []string{dir, other, empty}})
 	f.must(err)
 	want := func(dir string, recorded bool) {

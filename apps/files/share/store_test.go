@@ -20,7 +20,7 @@ import (
 func hashed(t *testing.T, name string) content.Item {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), name)
-	if err := os.WriteFile(path, []byte(name), 0o600); err != nil {
+	if err := os.WriteFile(path, []byte(name), 0o666); err != nil {
 		t.Fatal(err)
 	}
 	item, err := content.Hash(osFS{}, path)

@@ -47,12 +47,12 @@ func TestPublishWithdrawsOldVersions(t *testing.T) {
 func TestPublishKeepsFilesOfUnmountedDisk(t *testing.T) {
 	f := newFileFixture(t)
 	disk, away := filepath.Join(f.dir, "disk"), filepath.Join(t.TempDir(), "disk")
-	f.must(os.MkdirAll(filepath.Join(disk, "sub"), 0o700))
+	f.must(os.MkdirAll(filepath.Join(disk, "sub"), 0o777))
 	f.write("a", "a", longAgo)
 	f.write("disk/sub/b", "b", longAgo)
 	f.publish()
 	f.must(os.Rename(disk, away))
-	f.must(os.Mkdir(disk, 0o700))
+	f.must(os.Mkdir(disk, 0o777))
 	f.publish()
 	f.want("a")
 	f.must(os.Remove(disk))
@@ -78,8 +78,8 @@ func TestPublishKeepsFilesOfUnpluggedDisk(t *testing.T) {
 	for _, listsMounts := range []bool{runtime.GOOS != "windows", false} {
 		f := newFileFixture(t)
 		disk, away := filepath.Join(f.dir, "disk"), filepath.Join(t.TempDir(), "disk")
-		f.must(os.MkdirAll(filepath.Join(disk, "sub"), 0o700))
-		f.must(os.Mkdir(filepath.Join(f.dir, "old"), 0o700))
+		f.must(os.MkdirAll(filepath.Join(disk, "sub"), 0o777))
+		f.must(os.Mkdir(filepath.Join(f.dir, "old"), 0o777))
 		for _, name := range []string{"a", "disk/sub/b", "old/c"} {
 			f.write(name, filepath.Base(name), longAgo)
 		}
@@ -120,11 +120,11 @@ func TestPublishKeepsFilesBelowMarkedMountPoint(t *testing.T) {
 		_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{dir}}, fixedTable(root))
 		f.must(err)
 	}
-	f.must(os.Mkdir(disk, 0o700))
+	f.must(os.Mkdir(disk, 0o777))
 	f.write("disk/b", "b", longAgo)
 	publish()
 	f.s.noteMountsOf(t.Context(), root+"/dev/b "+strings.ReplaceAll(disk, " ", `\040`)+" vfat rw 0 0\n")
-	f.must(errors.Join(os.Rename(disk, away), os.Mkdir(disk, 0o700)))
+	f.must(errors.Join(os.Rename(disk, away), os.Mkdir(disk, 0o777)))
 	f.write("disk/not-mounted", "marker", longAgo)
 	publish()
 	f.must(errors.Join(os.RemoveAll(disk), os.Rename(away, disk)))
@@ -180,7 +180,7 @@ func TestPublishKeepsFilesOfDiskThatChangesMeanwhile(t *testing.T) {
 			_, err := f.s.publishPaths(t.Context(), control.PublishRequest{Paths: []string{dir}}, readTable)
 			f.must(err)
 		}
-		f.must(os.Mkdir(disk, 0o700))
+		f.must(os.Mkdir(disk, 0o777))
 		f.write("a", "a", longAgo)
 		f.write("disk/b", "b", longAgo)
 		publish(fixedTable(mounted))
@@ -204,7 +204,7 @@ func TestPublishKeepsFilesOfDiskThatChangesMeanwhile(t *testing.T) {
 
 func TestPublishForgetsDeletedDirectoryWithoutMountTable(t *testing.T) {
 	f := newFileFixture(t)
-	f.must(os.Mkdir(filepath.Join(f.dir, "old"), 0o700))
+	f.must(os.Mkdir(filepath.Join(f.dir, "old"), 0o777))
 	f.write("a", "a", longAgo)
 	f.write("old/b", "b", longAgo)
 	for _, want := range []int{2, 1} {
