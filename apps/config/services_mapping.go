@@ -13,6 +13,7 @@ type serviceMapping struct {
 	line          int
 	name, address string
 	options       []serviceOption
+	err           error // not a decoding error, so that SalvageAccess still reads the other entries
 }
 
 type serviceOption struct {
@@ -38,6 +39,9 @@ type serviceSpec interface {
 }
 
 func (m *serviceMapping) applyTo(spec serviceSpec) error {
+	if m.err != nil {
+		return m.err
+	}
 	for _, o := range m.options {
 		if err := spec.Set(o.key, o.value); err != nil {
 			return fmt.Errorf("%s, line %d: %w", m.name, o.line, err)

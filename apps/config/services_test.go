@@ -48,6 +48,10 @@ func TestServiceMappings(t *testing.T) {
 	if err != nil || s.Connect[0].Prefer != "'a\tgrace=1s," {
 		t.Errorf("a value was parsed as text: %+v, %v", s.Connect, err)
 	}
+	s, err = load("expose: {admin: {backend: 1}}\nconnect: [admin: 2, proxy=3]")
+	if err != nil || len(s.Expose) != 1 || len(s.Connect) != 2 {
+		t.Errorf("services with the names of settings: %+v, %v", s, err)
+	}
 	for _, empty := range []string{"[]", "", "''", "['']", "null", "\n    # - ID", "\n    -"} {
 		s, err := load("expose:\n  db:\n    backend: 1\n    allow: " + empty + "\nconnect:\n  db:\n    listen: 2\n    peer: " + empty)
 		if err != nil || s.Expose[0].Allow != tunnel.EmptyList || !s.Connect[0].OnlyPeers {
@@ -62,6 +66,8 @@ func TestServiceMappings(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		"expose:\n  db: 1\n  allow: ID":                 "want host and port",
+		"expose:\n  db: 1\n  admin: 9090":               "line 3: admin is a setting",
+		"connect:\n  Max-Links: [1, 2]":                 "write Max-Links: {listen: ADDRESS}",
 		"expose:\n- db: 1\n  allow: ID":                 "want a name and an address",
 		"expose: {db: {backend: 1, check: ''}}":         "has no value",
 		"expose: {db: {backend: 1, allow: laptop}}":     "not authenticated",

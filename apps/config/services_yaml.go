@@ -28,7 +28,7 @@ func decodeServices(e *Entry, value *yaml.Node) error {
 		case item.Kind != yaml.MappingNode:
 			d.add(d.scalar(e.Key, item), nil)
 		case item == value || len(item.Content) == 2:
-			d.addNamed(item)
+			d.addNamed(item, item != value)
 		default:
 			d.addOptions("", item)
 		}
@@ -51,8 +51,9 @@ func (d *serviceDecoder) add(text string, m *serviceMapping) {
 	d.into.services = append(d.into.services, m)
 }
 
-// addNamed adds a mapping from names to entries.
-func (d *serviceDecoder) addNamed(mapping *yaml.Node) {
+// addNamed adds a mapping from names to entries. Outside a list, a setting that is indented by
+// mistake looks like the short form NAME: ADDRESS, which therefore excludes the names of settings.
+func (d *serviceDecoder) addNamed(mapping *yaml.Node, inList bool) {
 	for pair := range slices.Chunk(mapping.Content, 2) {
 		name := input.Unquote(pair[0].Value)
 		entries := slices.DeleteFunc(elements(pair[1]), isOmitted)
@@ -60,9 +61,15 @@ func (d *serviceDecoder) addNamed(mapping *yaml.Node) {
 			d.failf(pair[0], "%s is empty: want an address, or options such as {%s: 8080}", name, d.addressKey)
 		}
 		for _, entry := range entries {
-			if entry.Kind == yaml.MappingNode {
+			switch {
+			case entry.Kind == yaml.MappingNode:
 				d.addOptions(name, entry)
-			} else { // Options in text form may follow the address.
+			case !inList && slices.Contains(Keys(), canonicalKey(name)):
+				m := &serviceMapping{name: name, address: d.scalar(name, entry)}
+				m.err = fmt.Errorf("line %d: %s is a setting: remove its indentation, or for a service of that name, write %[2]s: {%s: ADDRESS}",
+					pair[0].Line, name, d.addressKey)
+				d.add(m.String(), m)
+			default: // Options in text form may follow the address.
 				d.add(escapeSpaces(name)+"="+d.scalar(name, entry), nil)
 			}
 		}

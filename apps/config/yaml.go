@@ -119,8 +119,11 @@ func isOmitted(n *yaml.Node) bool {
 	return n.Kind == yaml.ScalarNode && n.Tag == "!!null" && n.Value == ""
 }
 
+// canonicalKey returns a key as in Entry.
+func canonicalKey(text string) string { return strings.ReplaceAll(strings.ToLower(text), "-", "_") }
+
 func entry(key, value *yaml.Node) (Entry, error) {
-	e := Entry{Key: strings.ReplaceAll(strings.ToLower(key.Value), "-", "_"), Line: key.Line}
+	e := Entry{Key: canonicalKey(key.Value), Line: key.Line}
 	value = cmp.Or(value.Alias, value)
 	if addressKeys[e.Key] != "" && value.Kind != yaml.ScalarNode {
 		err := decodeServices(&e, value)
