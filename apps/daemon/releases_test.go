@@ -405,7 +405,7 @@ func (f *fixture) checkCopy(t *testing.T) {
 	m := must(folder.Decode(must(folder.ReadRecord(records, dir))(t).Manifest))(t)
 	m.Entries = slices.DeleteFunc(m.Entries, func(e folder.Entry) bool { return e.Path == "dropped.txt" })
 	version := folder.Version{Manifest: must(m.Encode())(t)}
-	preview := must(folder.DryRun(t.Context(), dir, version, folder.Options{Update: true, Records: records}))(t)
+	preview := must(folder.DryRun(t.Context(), dir, version, folder.Options{Confirm: func(*folder.LossError) error { return nil }, Update: true, Records: records}))(t)
 	if !slices.Equal(preview.Changes, []folder.Change{{Action: folder.Delete, Path: "dropped.txt"}}) {
 		t.Errorf("update of the copy: %+v", preview.Changes)
 	}
