@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"path"
 	"strings"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/base/httpcheck"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
@@ -146,10 +146,8 @@ func (cfg Config) normalize() (_ Config, hub *url.URL, err error) {
 	if len(cfg.OutageTrust) > 0 && !cfg.Private {
 		return cfg, nil, errors.New("outage trust requires a private overlay: make the overlay private, or remove the setting")
 	}
-	for _, name := range cfg.Hosts {
-		if _, err := path.Match(name, ""); err != nil || name == "" || strings.ContainsAny(name, "/@: ") {
-			return cfg, nil, fmt.Errorf("host %q: want a DNS name without a scheme or port, such as mirror.example.org", name)
-		}
+	if err := httpcheck.Hosts(cfg.Hosts).Check(); err != nil {
+		return cfg, nil, fmt.Errorf("host %w", err)
 	}
 	return cfg, hub, nil
 }
@@ -162,16 +160,15 @@ func isHubURL(u *url.URL) bool {
 
 // hostPatterns validates patterns of hosts, and returns their canonical forms.
 func hostPatterns(patterns []string) (all []string, err error) {
+	if err := httpcheck.Hosts(patterns).CheckWithPorts(); err != nil {
+		return nil, err
+	}
 	for _, pattern := range patterns {
-		if host, err := origin.ParseHost(pattern); err == nil {
-			if host != strings.ToLower(pattern) { // A URL may have this other name of Docker Hub.
-				all = append(all, strings.ToLower(pattern))
-			}
-			pattern = host
-		} else if _, err := path.Match(pattern, ""); err != nil || pattern == "" || strings.ContainsAny(pattern, "/@ ") {
-			return nil, fmt.Errorf("%q: want a host name without a scheme or path, such as docker.io or *.example.org", pattern)
+		pattern = strings.ToLower(pattern)
+		all = append(all, pattern)
+		if host, err := origin.ParseHost(pattern); err == nil && host != pattern { // another name of Docker Hub
+			all = append(all, host)
 		}
-		all = append(all, strings.ToLower(pattern))
 	}
 	return all, nil
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"net/url"
-	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -14,6 +13,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/tapestry-dolr/tapestry/internal/base/httpcheck"
 	"github.com/tapestry-dolr/tapestry/internal/base/input"
 	"github.com/tapestry-dolr/tapestry/internal/base/localpath"
 	"github.com/tapestry-dolr/tapestry/mirror"
@@ -47,13 +47,9 @@ func (c Config) validateMirror() error {
 	if c.MirrorRemember < time.Second {
 		errs.addf("mirror_remember: %v: want a duration of at least 1s, such as 72h", c.MirrorRemember)
 	}
-	errs.checkHostPatterns("mirror_origin", c.MirrorOrigin)
-	errs.checkHostPatterns("mirror_outage_trust", c.MirrorOutageTrust)
-	for _, host := range c.MirrorHosts {
-		if !hostAndPort.MatchString(strings.TrimPrefix(host, "*.")) || strings.Contains(host, ":") {
-			errs.addf("mirror_hosts: %q: want a host name without a scheme or port, such as mirror.example.org", host)
-		}
-	}
+	errs.addFor("mirror_origin", httpcheck.Hosts(c.MirrorOrigin).CheckWithPorts())
+	errs.addFor("mirror_outage_trust", httpcheck.Hosts(c.MirrorOutageTrust).CheckWithPorts())
+	errs.addFor("mirror_hosts", httpcheck.Hosts(c.MirrorHosts).Check())
 	return errors.Join(errs...)
 }
 
@@ -63,12 +59,10 @@ func (c Config) MirrorIsExposed() bool {
 	return err == nil && !isLoopback(host)
 }
 
-func (p *problems) checkHostPatterns(key string, patterns []string) {
-	for _, pattern := range patterns {
-		if _, err := path.Match(pattern, ""); err != nil || strings.ContainsAny(pattern, "/@ ") {
-			p.addf("%s: %q: want a host without a scheme or path, such as docker.io, "+
-				"registry.example.org:5000 or *.example.org", key, pattern)
-		}
+// addFor adds the error of a setting, if there is one.
+func (p *problems) addFor(key string, err error) {
+	if err != nil {
+		p.addf("%s: %v", key, err)
 	}
 }
 

@@ -62,6 +62,9 @@ func TestMirrorSettingsInvalid(t *testing.T) {
 	for file, want := range map[string]string{
 		"mirror_origin: https://reg.test":                            "without a scheme or path",
 		"mirror_origin: docker.io/library":                           "without a scheme or path",
+		"mirror_origin: .example.org":                                "*.example.org",
+		"mirror_outage_trust: a..org:5000":                           "mirror_outage_trust",
+		"mirror_hosts: .example.org":                                 "*.example.org",
 		"mirror_private_origin: reg.test":                            "HOST+USER:PASSWORD",
 		"mirror_origin: '[a'":                                        "mirror_origin",
 		"mirror_outage_trust: https://registry.test":                 "mirror_outage_trust",

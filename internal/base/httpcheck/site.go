@@ -19,6 +19,21 @@ type Hosts []string
 // namePattern matches labels of ASCII characters, wildcards and character classes.
 var namePattern = regexp.MustCompile(`^(([\w*?-]|\[\^?[\w-]+\])+\.?)+$`)
 
+// port matches a port or a pattern of ports, at the end of a host.
+var port = regexp.MustCompile(`:([\d*?]|\[\^?[\d-]+\])+$`)
+
+// CheckWithPorts is like Check for entries that may have a port, and brackets around an address.
+func (h Hosts) CheckWithPorts() error {
+	for _, pattern := range h {
+		host := port.ReplaceAllString(pattern, "")
+		_, err := netip.ParseAddrPort(host + ":0")
+		if err != nil && (strings.Contains(host, ":") || Hosts{host}.Check() != nil) {
+			return fmt.Errorf("%q: want a host without a scheme or path, such as docker.io, registry.example.org:5000 or *.example.org", pattern)
+		}
+	}
+	return nil
+}
+
 // Check returns an error if an entry is not a host name, an IP address or a pattern, in the form in
 // which clients send hosts.
 func (h Hosts) Check() error {
