@@ -104,7 +104,7 @@
 //
 // # Compatibility
 //
-// Programs that follow the manual of release 0.10.0 keep working, apart from the upgrade steps in
+// Programs that follow the manual of release 0.11.0 keep working, apart from the upgrade steps in
 // CHANGELOG.md, and their nodes share an overlay with this release. The data of all releases opens.
 // Nodes speak the libp2p protocol /tapestry/NETWORK/1.0.0, and docs/protocol/README.md specifies
 // how they negotiate versions and features. The JSON encoding of [Status] only gains fields.

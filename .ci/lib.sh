@@ -4,7 +4,7 @@
 # The commit of the latest release, whose programs and nodes keep working
 # (docs/protocol/README.md §9).
 # shellcheck disable=SC2034 # used by callers
-latest_release=5894b4f2
+latest_release=a823e0a1
 
 # Daemons without a secret form open overlays, on loopback or in network namespaces.
 export TAPESTRY_PRIVATE=false

@@ -54,7 +54,7 @@ const (
 // TestReleasedStateOpens opens a state directory of each release, and finds all that it holds.
 func TestReleasedStateOpens(t *testing.T) {
 	archives, err := filepath.Glob("testdata/releases/*.tar.gz")
-	if err != nil || len(archives) < 10 {
+	if err != nil || len(archives) < 11 {
 		t.Errorf("fixtures: %v, %v", archives, err)
 	}
 	for _, archive := range archives {

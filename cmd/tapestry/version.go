@@ -16,7 +16,7 @@ import (
 )
 
 // lastRelease is the release that this source follows.
-const lastRelease = "0.10.0"
+const lastRelease = "0.11.0"
 
 // release is the version to report if the build info has none. Release builds set it with -ldflags.
 var release = development

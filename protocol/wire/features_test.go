@@ -6,10 +6,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
-// Release 0.10.0 advertises exactly these bits, and reads them all.
+// Release 0.11.0 requires and advertises exactly these bits.
 func TestFeaturesMatchRelease(t *testing.T) {
-	const released = 511
-	if wire.Required != released || wire.Features&released != released {
+	const required, advertised = 511, 1023
+	if wire.Required != required || wire.Features&advertised != advertised {
 		t.Errorf("required %b, advertised %b", wire.Required, wire.Features)
 	}
 }

@@ -14,10 +14,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/protocol/wire"
 )
 
-// These golden files record the wire format of release 0.10.0 (commit 5894b4f2): its schema, and
-// messages of each kind as encoded and decoded by that release. They omit catalogs, which it never
-// originates. Never regenerate them from later code. A change that fails these tests breaks
-// compatibility with nodes of that release (docs/protocol/README.md §9).
+// These golden files record the wire format of release 0.11.0 (commit a823e0a1): its schema, and
+// messages of each kind as encoded and decoded by that release. Never regenerate them from later
+// code. A change that fails these tests breaks compatibility with nodes of that release
+// (docs/protocol/README.md §9).
 const (
 	releaseSchema   = "testdata/release-schema.txt"
 	releaseMessages = "testdata/release-messages.txt"
@@ -27,8 +27,7 @@ const (
 // still in the schema.
 func TestSchemaKeepsReleasedFields(t *testing.T) {
 	today := schema()
-	renamed := strings.NewReplacer(" life_s ", " ttl_s ", " life_ms ", " ttl_ms ") // Names are not sent.
-	for line := range strings.Lines(renamed.Replace(readFile(t, releaseSchema))) {
+	for line := range strings.Lines(readFile(t, releaseSchema)) {
 		if line = strings.TrimSuffix(line, "\n"); !slices.Contains(today, line) {
 			t.Errorf("wire.proto has lost or changed: %s", line)
 		}

@@ -9,7 +9,7 @@ const (
 )
 
 // Weight returns the node's weight. r may be nil. A value out of range counts as the nearest valid
-// one, because nodes of release 0.10.0 accept such a record too.
+// one, because nodes of release 0.11.0 accept such a record too.
 func (r *NodeRecord) Weight() int {
 	return DefaultWeight + int(min(max(r.GetWeightOffset(), -DefaultWeight), MaxWeight-DefaultWeight))
 }
