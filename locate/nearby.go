@@ -161,8 +161,6 @@ func (ls *lookups) onNearbyReply(e env.Env, a *lookup, r *wire.Routed, m *wire.L
 	case reply != nil:
 		addForClient(reply, m.Replicas)
 	default:
-		// A node of release 0.10.0 lists distant servers too.
-		m.Replicas = slices.DeleteFunc(m.Replicas, func(f *wire.FoundReplica) bool { return claimedRTT(f) > maxDetour*a.Within })
 		ls.addOtherReply(e, a, r, m, true)
 		ls.onReplicas(e, a)
 	}

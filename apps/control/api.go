@@ -193,7 +193,7 @@ type Replica struct {
 	Addrs    []string    `json:"addrs"`
 	RTTMs    float64     `json:"rtt_ms"`
 	Measured bool        `json:"measured"`
-	Weight   *int        `json:"weight,omitempty"` // a daemon of 0.10.0 reports none
+	Weight   int         `json:"weight"`
 	Host     string      `json:"host,omitempty"`
 	URL      string      `json:"url,omitempty"` // set if the server is a content store
 }

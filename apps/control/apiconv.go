@@ -38,7 +38,7 @@ func WithApp(err error, app tapestry.AppID) error {
 
 // ReplicaOf converts a replica.
 func ReplicaOf(r tapestry.Replica) Replica {
-	to := Replica{ID: r.ID, Peer: r.Peer.ID.String(), Addrs: []string{}, RTTMs: Millis(r.RTT), Measured: r.Measured, Weight: &r.Weight, URL: r.URL}
+	to := Replica{ID: r.ID, Peer: r.Peer.ID.String(), Addrs: []string{}, RTTMs: Millis(r.RTT), Measured: r.Measured, Weight: r.Weight, URL: r.URL}
 	for _, a := range r.Peer.Addrs {
 		to.Addrs = append(to.Addrs, a.String())
 	}

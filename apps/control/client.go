@@ -38,20 +38,8 @@ func NewClient(path string, timeout time.Duration) *Client {
 }
 
 // Publish asks the daemon to publish files.
-//
-// A request with exclusions uses an operation of its own, because a daemon of release 0.10.0
-// ignores the unknown fields of a PublishRequest, and would publish the excluded files.
 func (c *Client) Publish(ctx context.Context, q PublishRequest) (PublishReply, error) {
-	name := "publish"
-	for _, patterns := range q.Exclude { // unordered: any pattern selects the operation
-		if len(patterns) > 0 {
-			name = "publish-excluding"
-		}
-	}
-	sent, err := call[publishReplyJSON](ctx, c, name, q)
-	if name != "publish" && errors.Is(err, ErrOldDaemon) {
-		err = fmt.Errorf("--exclude: %w", err)
-	}
+	sent, err := call[publishReplyJSON](ctx, c, "publish", q)
 	if err != nil {
 		return PublishReply{}, err
 	}

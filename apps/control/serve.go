@@ -35,7 +35,7 @@ func Serve(api API) http.Handler {
 	})
 	operations := map[string]http.HandlerFunc{
 		"publish":           publish,
-		"publish-excluding": publish,
+		"publish-excluding": publish, // The command of release 0.11.0 uses this name for exclusions.
 		"unpublish":         verb(maxMany, unlessStalled(api, api.Unpublish)),
 		"publish-objects":   verb(maxMany, unlessStalled(api, api.PublishObjects)),
 		"unpublish-objects": verb(maxMany, unlessStalled(api, api.UnpublishObjects)),

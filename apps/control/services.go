@@ -41,7 +41,7 @@ type Service struct {
 type ServiceReplica struct {
 	Peer   string  `json:"peer"`
 	Zone   string  `json:"zone"`
-	Weight *int    `json:"weight,omitempty"` // a daemon of 0.10.0 reports none
+	Weight int     `json:"weight"`
 	RTTMs  float64 `json:"rtt_ms"`
 	State  string  `json:"state"`            // a service.State, or "excluded"
 	Reason string  `json:"reason,omitempty"` // why the replica is avoided

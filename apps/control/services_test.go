@@ -46,23 +46,9 @@ func TestOlderDaemonRefusesNewOptions(t *testing.T) {
 	}
 }
 
-func TestPublishExcludeIsNeverIgnored(t *testing.T) {
-	requests := 0
-	mux := http.NewServeMux()
-	mux.HandleFunc("/v1/publish", func(w http.ResponseWriter, _ *http.Request) { // as in release 0.10.0
-		requests++
-		io.WriteString(w, "{}")
-	})
-	c := clientOfHandler(t, mux)
-	q := PublishRequest{Paths: []string{"/a"}, Exclude: map[int][]string{0: {"key"}}}
-	if _, err := c.Publish(t.Context(), q); !errors.Is(err, ErrOldDaemon) || !strings.Contains(err.Error(), "--exclude") || requests > 0 {
-		t.Errorf("with a pattern: %v after %d requests", err, requests)
-	}
-	q.Exclude[0] = nil
-	if _, err := c.Publish(t.Context(), q); err != nil {
-		t.Errorf("without a pattern: %v", err)
-	}
-	if err := json.Unmarshal([]byte(`{"paths":["/a"],"newer":true}`), &q); err == nil {
+// An ignored field might be an exclusion.
+func TestPublishRefusesUnknownField(t *testing.T) {
+	if err := json.Unmarshal([]byte(`{"paths":["/a"],"newer":true}`), new(PublishRequest)); err == nil {
 		t.Error("an unknown field was ignored")
 	}
 }

@@ -127,7 +127,7 @@ func (d *Daemon) inspectService(ctx context.Context, name string) control.Servic
 	}
 	for _, r := range replicas {
 		s.Replicas = append(s.Replicas, control.ServiceReplica{
-			Peer: r.Addr.Peer.String(), Zone: r.Zone, Weight: &r.Weight, RTTMs: r.RTT.Seconds() * 1000, State: string(r.State), Reason: r.Reason,
+			Peer: r.Addr.Peer.String(), Zone: r.Zone, Weight: r.Weight, RTTMs: r.RTT.Seconds() * 1000, State: string(r.State), Reason: r.Reason,
 		})
 	}
 	return s

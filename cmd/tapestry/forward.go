@@ -271,10 +271,7 @@ func serviceTable(w io.Writer, services []control.Service) {
 			termui.Row(w, s.Name, "-", "-", "-", "-", "-", cmp.Or(s.Error, "no replicas"))
 		}
 		for _, r := range s.Replicas {
-			rtt, weight := "-", "-"
-			if r.Weight != nil {
-				weight = strconv.Itoa(*r.Weight)
-			}
+			rtt := "-"
 			if r.RTTMs > 0 {
 				rtt = termui.Millis(r.RTTMs)
 			}
@@ -282,7 +279,7 @@ func serviceTable(w io.Writer, services []control.Service) {
 			if r.Reason != "" {
 				state += ": " + r.Reason
 			}
-			termui.Row(w, s.Name, r.Peer, cmp.Or(r.Zone, "-"), rtt, weight, cmp.Or(r.Host, "-"), state)
+			termui.Row(w, s.Name, r.Peer, cmp.Or(r.Zone, "-"), rtt, strconv.Itoa(r.Weight), cmp.Or(r.Host, "-"), state)
 		}
 	}
 }

@@ -33,8 +33,7 @@ func (n *Node) protection(ctx context.Context, app string, hasOneRecipient bool)
 	return isProtected && hasOneRecipient, n.Signed || (isProtected && !hasOneRecipient)
 }
 
-// meet prepares a private message to a node, unless that is done: it gets the node's key. If there
-// is none, it connects to the node, which may take a reverse dial.
+// meet prepares a private message to a node, unless that is done: it gets the node's key.
 func (n *Node) meet(ctx context.Context, id idspace.ID) error {
 	if n.P2P.HasMet(id) {
 		return nil
@@ -43,18 +42,7 @@ func (n *Node) meet(ctx context.Context, id idspace.ID) error {
 	if err == nil && n.P2P.AddRecord(ctx, d.Reply) == nil && n.P2P.HasMet(id) {
 		return nil
 	}
-	if err == nil || errors.Is(err, ErrNoHandler) {
-		d, err = n.SendTo(ctx, id, PeerApp, nil)
-	}
-	var info peer.AddrInfo
-	if err == nil {
-		info, err = ParsePeerRecord(d.Reply)
-	}
-	switch {
-	case err == nil && IDOf(info.ID) == id:
-		n.P2P.Link(ctx, info)
-		return nil
-	case errors.Is(err, ErrNoRoute), errors.Is(err, ErrBusy), errors.Is(err, ErrClosed), errors.Is(err, ErrNotJoined):
+	if errors.Is(err, ErrNoRoute) || errors.Is(err, ErrBusy) || errors.Is(err, ErrClosed) || errors.Is(err, ErrNotJoined) {
 		return err
 	}
 	return &OpError{Op: "route to node", ID: id, Err: cmp.Or(ctx.Err(), errNoKey)}

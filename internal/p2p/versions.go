@@ -138,7 +138,7 @@ func (c *conflicts) report(p peer.ID, theirs int) {
 }
 
 // adviceFeatures is the advice for a peer that lacks one of wire.Required.
-const adviceFeatures = "it lacks required features of the protocol: update tapestry on the other host to 0.10.0 or later"
+const adviceFeatures = "it lacks required features of the protocol: update tapestry on the other host"
 
 // note records, and logs once, why this node does not communicate with p.
 func (c *conflicts) note(p peer.ID, advice string) {

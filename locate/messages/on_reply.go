@@ -28,11 +28,6 @@ func (c *Carrier) OnReply(e env.Env, r *wire.Routed) {
 		c.complete(e, s, r)
 		return
 	}
-	if _, ok := s.seal.open(sealedRefusal, r.Body); !ok && r.Refusal == wire.Refusal_REFUSAL_NO_HANDLER {
-		// The node may have lost the feature wire.Sealing. Its hello has its current record.
-		probe(e, s.destination())
-		s.reason = "or the node is back at release 0.10.0, and the next call will reach it"
-	}
 	if s.attemptOf(call).isRepeat(r) {
 		return
 	}

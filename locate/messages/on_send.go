@@ -334,10 +334,6 @@ func (c *Carrier) remove(e env.Env, s *send) {
 func (c *Carrier) deliver(e env.Env, s *send, status env.Status) {
 	o := &env.Outcome{Call: s.Call, Status: status, Replica: s.to, Ways: s.traces, Error: s.reason}
 	switch status {
-	case env.NoRoute:
-		if c.mustGoDirect(s) && s.Within == 0 {
-			o.Error = reasonNotDirect
-		}
 	case env.Busy:
 		o.PeerBusy, o.Declined = s.peerBusy, s.declined
 		o.RetryAfter = cmp.Or(s.retryAfter, c.Router.RetryAfter(e))

@@ -14,7 +14,7 @@ import (
 
 // A private message and its reply are sealed in boxes, which only the two ends can make or open
 // (docs/protocol/objects.md §7.4). They keep their routes, and the hops still see the sender, the
-// destination, the application and the object. A private message to a node that cannot open a box
+// destination, the application and the object. A private message to a node whose key is unknown
 // crosses only the direct link, which libp2p encrypts.
 
 // A Sealer holds the keys of this node and of others.
@@ -30,8 +30,6 @@ type Sealer interface {
 	From(key []byte) env.Box
 }
 
-const reasonNotDirect = "the node does not respond directly, and a private message can be routed only to a node that is newer than 0.10.0"
-
 // A seal is a box for one call. The zero value leaves the message and its reply in the clear.
 type seal struct {
 	box     env.Box
@@ -43,7 +41,7 @@ type seal struct {
 const (
 	sealedMessage byte = iota
 	sealedReply
-	sealedRefusal
+	sealedRefusal // Without it, a node of release 0.11.0 probes the node that has refused.
 )
 
 // contextSize is the number of bytes of a hash that tie a box to its call.

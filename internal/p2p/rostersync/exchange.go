@@ -171,7 +171,7 @@ func (k *Keeper) greeting() greeting {
 
 // Introduce adds the Keeper's part to the node's introduction.
 func (k *Keeper) Introduce(in Introduction) Introduction {
-	in.Pass, in.ChecksPasses = k.pass, true
+	in.Pass = k.pass
 	return in
 }
 

@@ -19,12 +19,11 @@ const (
 
 // An Introduction is what a host says about itself.
 type Introduction struct {
-	Name         string `json:"name,omitempty"`
-	Stateless    bool   `json:"stateless,omitempty"`     // it may have a new identity at its next start
-	InMemory     bool   `json:"in_memory,omitempty"`     // it certainly will
-	Signs        []byte `json:"signs,omitempty"`         // the envelope of its Signs statement, if it has the signer's key
-	Pass         []byte `json:"pass,omitempty"`          // if it has a stateless invitation
-	ChecksPasses bool   `json:"checks_passes,omitempty"` // always set, because nodes of 0.10.0 read it
+	Name      string `json:"name,omitempty"`
+	Stateless bool   `json:"stateless,omitempty"` // it may have a new identity at its next start
+	InMemory  bool   `json:"in_memory,omitempty"` // it certainly will
+	Signs     []byte `json:"signs,omitempty"`     // the envelope of its Signs statement, if it has the signer's key
+	Pass      []byte `json:"pass,omitempty"`      // if it has a stateless invitation
 }
 
 // A greeting is the first message in each direction.

@@ -165,7 +165,7 @@ func (c *call) putAndGetValue(ctx context.Context) error {
 		return err
 	}
 	value, err := c.healthy.router.GetValue(ctx, key)
-	// At the deadline, the value comes with an error, except in release 0.10.0.
+	// At the deadline, the value comes with an error.
 	if bytes.Equal(value, c.payload()) {
 		return nil
 	}

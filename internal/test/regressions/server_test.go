@@ -27,13 +27,6 @@ type server struct {
 	handled    map[int]time.Time // when each call's handler began
 	duplicates int
 	polled     []time.Duration // how long the handlers of long polls have run
-	turns      map[feed]chan struct{}
-}
-
-// A feed is one sender's messages to one topic.
-type feed struct {
-	from  tapestry.ID
-	topic tapestry.GUID
 }
 
 // The initial states of a server's cache.
@@ -43,7 +36,7 @@ const (
 )
 
 func newServer(w workload, isWarm bool) *server {
-	s := &server{workload: w, handled: map[int]time.Time{}, turns: map[feed]chan struct{}{}}
+	s := &server{workload: w, handled: map[int]time.Time{}}
 	for key := range s.cached {
 		s.cached[key] = isWarm
 	}
@@ -65,24 +58,7 @@ func (s *server) Deliver(ctx context.Context, m tapestry.Message) ([]byte, error
 	s.mu.Lock()
 	s.missed += int(m.Missed)
 	s.mu.Unlock()
-	if s.Call == "RouteToAll" {
-		defer s.awaitTurn(feed{m.From, m.GUID})()
-		ctx = context.WithoutCancel(ctx) // The wait must not shorten the work.
-	}
 	return nil, s.serve(ctx, m.Payload)
-}
-
-// awaitTurn keeps the handlers of a feed from overlapping. The node guarantees that, but release
-// 0.10.0 does not, and would seem faster for it.
-func (s *server) awaitTurn(f feed) (done func()) {
-	s.mu.Lock()
-	if s.turns[f] == nil {
-		s.turns[f] = make(chan struct{}, 1)
-	}
-	turn := s.turns[f]
-	s.mu.Unlock()
-	turn <- struct{}{}
-	return func() { <-turn }
 }
 
 func (s *server) Stream(ctx context.Context, _ tapestry.GUID, stream network.Stream) {

@@ -61,8 +61,6 @@ func newWorld(t *testing.T, spec workload, variant int) *world {
 	w := &world{workload: spec, t: t}
 	if w.Private {
 		w.options = append(w.options, tapestry.WithSecret("the secret of the workloads' overlay"))
-	} else if w.Call == "Multicast" { // It is signed in any case, except by release 0.10.0.
-		w.options = append(w.options, tapestry.WithSignedMessages())
 	}
 	w.overlay = tapestrytest.NewOverlay(w.options...)
 	w.network = newNetwork(w.overlay, w.Seed, variant)
