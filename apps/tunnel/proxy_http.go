@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/base/httpbody"
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
 	"github.com/tapestry-dolr/tapestry/internal/base/socket"
 )
@@ -31,7 +32,7 @@ func (p *proxy) serveHTTP(ctx context.Context, local net.Conn, first []byte) {
 	closed := make(chan struct{})
 	c := &peekedConn{local.(socket.Duplex), io.MultiReader(bytes.NewReader(first), local), sync.OnceFunc(func() { close(closed) })}
 	server := http.Server{ReadHeaderTimeout: handshakeTimeout, IdleTimeout: proxyIdleTimeout, MaxHeaderBytes: maxProxyHeader, ErrorLog: discardLog}
-	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	serve := func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.Method == http.MethodConnect:
 			p.serveConnect(ctx, w, r.URL.Hostname(), local)
@@ -43,7 +44,8 @@ func (p *proxy) serveHTTP(ctx context.Context, local net.Conn, first []byte) {
 		default: // Any web page can make a browser send a plain request, so its Host is not honored.
 			http.Error(w, "this is a proxy for services: curl -x http://"+local.LocalAddr().String()+" http://NAME/", http.StatusBadRequest)
 		}
-	})
+	}
+	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { httpbody.Forward(w, r, serve) })
 	_ = server.Serve(&singleListener{conn: c}) // It returns after it has started to serve c.
 	defer context.AfterFunc(p.ctx, func() { server.SetKeepAlivesEnabled(false) })()
 	<-closed
@@ -96,7 +98,6 @@ func (p *proxy) serveRequest(conn context.Context, w http.ResponseWriter, r *htt
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) { p.writeError(w, err) },
 	}
-	_ = http.NewResponseController(w).EnableFullDuplex()
 	relay.ServeHTTP(w, r.WithContext(httptrace.WithClientTrace(ctx, trace)))
 }
 

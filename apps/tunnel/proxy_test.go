@@ -1,6 +1,7 @@
 package tunnel_test
 
 import (
+	"bufio"
 	"fmt"
 	"io"
 	"net"
@@ -123,5 +124,37 @@ func TestProxyResetsTruncatedResponse(t *testing.T) {
 			t.Errorf("%s: %q, %v", path, got, err)
 		}
 		c.Close()
+	}
+}
+
+// The client never ends its upload, so a response that waits for that never arrives.
+func TestProxyRespondsDuringUpload(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		conn, _, _ := http.NewResponseController(w).Hijack()
+		defer conn.Close()
+		io.WriteString(conn, "HTTP/1.1 401 Unauthorized\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nno\r\n")
+		if r.URL.Path == "/whole" {
+			io.WriteString(conn, "0\r\n\r\n")
+		}
+		conn.(*net.TCPConn).CloseWrite()
+		io.Copy(io.Discard, conn)
+	}))
+	defer server.Close()
+	h := newHost(t, newOverlay(t))
+	h.configure("proxy 0")
+	address := h.await("proxy at ")
+	expose(t, h.Forwarder, server.Listener.Addr().String(), "").await("is published")
+	for target, want := range map[string]int{"svc/whole": 401, "svc/truncated": 401, "missing/": 502, "[::1]/": 403} {
+		for _, body := range []string{"Transfer-Encoding: chunked\r\n\r\n1\r\na\r\n", "Content-Length: 9\r\n\r\na"} {
+			c := must(net.Dial("tcp", address))
+			fmt.Fprintf(c, "POST http://%s HTTP/1.1\r\nHost: svc\r\n%s", target, body)
+			resp := must(http.ReadResponse(bufio.NewReader(c), nil))
+			_, err := io.ReadAll(resp.Body)
+			if resp.StatusCode != want || !resp.Close || (err != nil) != (target == "svc/truncated") {
+				t.Errorf("%s with %q: %s, close %v, %v", target, body, resp.Status, resp.Close, err)
+			}
+			c.Close()
+		}
 	}
 }

@@ -1,4 +1,5 @@
-// Package httpbody bounds the memory that concurrent HTTP request bodies take.
+// Package httpbody bounds the memory that concurrent HTTP request bodies take, and the time for
+// which they delay a response.
 package httpbody
 
 import (

@@ -12,6 +12,7 @@ import (
 	"github.com/tidwall/gjson"
 	"github.com/tidwall/sjson"
 
+	"github.com/tapestry-dolr/tapestry/internal/base/httpbody"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/gate"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 )
@@ -53,7 +54,7 @@ func (q *request) forward() error {
 		ModifyResponse: func(resp *http.Response) error { return q.rewriteResponse(resp, target) },
 		ErrorHandler:   func(_ http.ResponseWriter, _ *http.Request, failure error) { err = failure },
 	}
-	proxy.ServeHTTP(q.w, q.r)
+	httpbody.Forward(q.w, q.r, proxy.ServeHTTP)
 	return err
 }
 
