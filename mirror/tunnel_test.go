@@ -181,20 +181,30 @@ func TestTunnelsAreLimitedAndEnd(t *testing.T) {
 		io.WriteString(busy, "a byte")
 		time.Sleep(2 * time.Second) // bubble: that of the test
 		expect("idle", 1)
-		hung := tunnelMachine(t, "", func(string, duplex) { time.Sleep(time.Minute) }) // bubble: that of the test
-		gone, _, _ := hung.connect(t, "files.example:443", "")
-		gone.Close()
-		time.Sleep(31 * time.Second) // bubble: that of the test
-		if hung.metric(t, "tapestry_mirror_tunnels") != 0 {
-			t.Error("a tunnel outlasts its client")
-		}
-		time.Sleep(time.Minute) // bubble: that of the test
 		m.Close()
 		expect("closed", 0)
 		if rest, err := io.ReadAll(in); len(rest) > 0 || err != nil {
 			t.Errorf("after the shutdown: %q, %v", rest, err)
 		}
 	})
+}
+
+// A client that has closed its direction looks like one that has gone.
+func TestTunnelWaitsForSlowOrigin(t *testing.T) {
+	for delay, want := range map[time.Duration]string{5*time.Minute - time.Second: "response", 5*time.Minute + time.Second: ""} {
+		bubble(t, func(t *testing.T) {
+			m := tunnelMachine(t, "", func(_ string, conn duplex) {
+				time.Sleep(delay) // bubble: that of the test
+				io.WriteString(conn, "response")
+			})
+			conn, _, in := m.connect(t, "files.example:443", "")
+			conn.CloseWrite()
+			if got, _ := io.ReadAll(in); string(got) != want {
+				t.Errorf("after %v: %q, want %q", delay, got, want)
+			}
+			time.Sleep(time.Minute) // bubble: that of the test
+		})
+	}
 }
 
 // A client may pause for just under five minutes, whichever direction has ended. It may also still

@@ -5,7 +5,6 @@ import (
 	"io"
 	"net"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/base/socket"
@@ -28,7 +27,7 @@ func (s *Server) splice(client, server net.Conn, early string) {
 	_ = client.SetWriteDeadline(time.Time{})
 	near := socket.NewEnd(clientConn{client, io.MultiReader(strings.NewReader(early), client)}, client, count)
 	near.Drain = true // A slow client of HTTP/2 still sends window updates after the origin has closed.
-	socket.Splice(ctx, near, socket.NewEnd(&originConn{Conn: server, in: s.limits.Reader(ctx, server)}, server, count))
+	socket.Splice(ctx, near, socket.NewEnd(originConn{server, s.limits.Reader(ctx, server)}, server, count))
 }
 
 // A clientConn is the client's end of a tunnel.
@@ -47,24 +46,17 @@ func (c clientConn) CloseWrite() error {
 	return c.Close()
 }
 
-// An originConn is the origin's end of a tunnel. After CloseWrite, its reads have closingTimeout.
+// An originConn is the origin's end of a tunnel.
 type originConn struct {
 	net.Conn
-	in      io.Reader
-	closing atomic.Bool
+	in io.Reader
 }
 
-func (c *originConn) Read(p []byte) (int, error) {
-	if c.closing.Load() {
-		_ = c.SetReadDeadline(time.Now().Add(closingTimeout)) // If it fails, so does the read.
-	}
-	return c.in.Read(p)
-}
+func (c originConn) Read(p []byte) (int, error) { return c.in.Read(p) }
 
-func (c *originConn) CloseWrite() error {
-	c.closing.Store(true)
+func (c originConn) CloseWrite() error {
 	if half, ok := c.Conn.(socket.Duplex); ok {
 		_ = half.CloseWrite() // The origin may still have sent a response.
 	}
-	return c.SetReadDeadline(time.Now().Add(closingTimeout))
+	return nil
 }

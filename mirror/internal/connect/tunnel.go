@@ -21,11 +21,8 @@ const (
 	// maxTunnels leaves half of the daemon's connections to other requests.
 	maxTunnels = 512
 	// idleTimeout ends a tunnel without bytes in either direction. An origin may take as long to
-	// begin a download.
+	// begin a download. TCP keep-alives find a dead peer sooner.
 	idleTimeout = 5 * time.Minute
-	// closingTimeout bounds each wait for the origin once the client's direction has ended, because
-	// the client may have gone. The time that the client takes to read does not count.
-	closingTimeout = 30 * time.Second
 	// writeTimeout is how long a client may take to accept the response.
 	writeTimeout = 10 * time.Second
 )
