@@ -27,27 +27,21 @@ func TestHeavyConnMovesToTCP(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := listen(t, server)
-	// On a busy machine the dial of the TCP connection can time out. That client then keeps to QUIC.
-	for range 20 {
-		client := open(tapestry.Config{Token: token})
-		dialed, accepted := pair(t, service.NewDialer(client), l)
-		if source, ok := service.SourceAddr(accepted); !ok || !source.Addr().IsLoopback() {
-			t.Errorf("the source is %v", source)
-		}
-		go io.Copy(accepted, accepted)
-		for range 20 {
-			expectEcho(t, dialed)
-			for _, c := range server.Host().Network().Conns() {
-				if c.ConnState().StreamMultiplexer == "/tapestry/single/1.0.0" {
-					expectEcho(t, dialed)
-					go c.Close()
-					expectEcho(t, dialed)
-					return
-				}
+	dialed, accepted := pair(t, service.NewDialer(open(tapestry.Config{Token: token})), listen(t, server))
+	if source, ok := service.SourceAddr(accepted); !ok || !source.Addr().IsLoopback() {
+		t.Errorf("the source is %v", source)
+	}
+	go io.Copy(accepted, accepted)
+	for range 1000 {
+		expectEcho(t, dialed)
+		for _, c := range server.Host().Network().Conns() {
+			if c.ConnState().StreamMultiplexer == "/tapestry/single/1.0.0" {
+				expectEcho(t, dialed)
+				go c.Close()
+				expectEcho(t, dialed)
+				return
 			}
 		}
-		client.Close()
 	}
 	t.Error("the server has no dedicated connection")
 }

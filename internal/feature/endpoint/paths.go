@@ -56,6 +56,9 @@ func (o *outbound) Dial(ctx context.Context, kind mux.Kind) (mux.Transport, erro
 		defer cancel()
 		t, err := o.join(ctx, node.P2P.StreamDialer.OpenDedicatedSession, o.addrs())
 		t.Kind = kind
+		if err != nil && ctx.Err() != nil {
+			err = ctx.Err() // The session recognizes a timeout by it.
+		}
 		return t, err
 	}
 	if node.Host.Connectedness(o.peer) == network.Limited {

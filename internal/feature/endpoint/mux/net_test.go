@@ -35,6 +35,8 @@ type testNet struct {
 	down    atomic.Bool // nothing arrives
 	relayed atomic.Bool // there is no direct path
 	held    atomic.Int64
+	// dialTCP, if set, returns the result of a dial of a Dedicated path.
+	dialTCP func() error
 
 	ctx            context.Context
 	client, server *Session
@@ -100,6 +102,11 @@ func (n *testNet) kinds() (kinds []Kind) {
 func (n *testNet) Dial(ctx context.Context, kind Kind) (Transport, error) {
 	if !job.Sleep(ctx, 4*n.delay()) || n.down.Load() || (n.relayed.Load() && kind != Relayed) { // bubble: the calling test's
 		return Transport{}, errBroken
+	}
+	if kind == Dedicated && n.dialTCP != nil {
+		if err := n.dialTCP(); err != nil {
+			return Transport{}, err
+		}
 	}
 	if n.server.jobs.Context().Err() != nil {
 		return Transport{}, ErrLost

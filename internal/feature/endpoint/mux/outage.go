@@ -127,7 +127,7 @@ func (s *Session) resumeOnce(outage context.Context) {
 		s.resumedAt = time.Now()
 		if s.main != nil {
 			s.replaced++
-			s.backOff(s.main.Kind)
+			s.backOff(s.main.Kind, false)
 		}
 		s.promote(p)
 	})

@@ -106,7 +106,7 @@ func (p *path) fail(err error) {
 		s.abort(err)
 		return
 	}
-	s.backOff(p.Kind)
+	s.backOff(p.Kind, false)
 	s.closePath(p)
 	if len(s.paths) == 0 && len(s.conns) == 0 {
 		s.abort(err)

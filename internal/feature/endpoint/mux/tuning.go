@@ -3,6 +3,7 @@ package mux
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -32,7 +33,8 @@ type Dialer interface {
 	// Resume keeps trying to open a path of any kind. It fails only if ctx is done or the session
 	// cannot be resumed.
 	Resume(ctx context.Context) (Transport, error)
-	// Dial makes one attempt to open a Shared or a Dedicated path.
+	// Dial makes one attempt to open a Shared or a Dedicated path. After a timeout, its error matches
+	// context.DeadlineExceeded.
 	Dial(ctx context.Context, kind Kind) (Transport, error)
 }
 
@@ -49,6 +51,7 @@ type tuning struct {
 type retry struct {
 	at       time.Time
 	failures int
+	lasting  bool // the last failure was not the timeout of a dial
 }
 
 // load measures what a connection sends.
@@ -150,6 +153,28 @@ func (s *Session) addLane(main *path, c *Conn) {
 	s.dialingLanes--
 }
 
+// upgradeLane replaces a stream by a TCP connection in the background, one lane at a time. A dial
+// that has timed out may only have been slow. After any other failure, the lane stays a stream.
+func (s *Session) upgradeLane(lane *path) {
+	main := s.main
+	if lane == main || lane.Kind != Shared || s.dialingLanes > 0 || s.retry[Dedicated].lasting || !s.mayDial(Dedicated) {
+		return
+	}
+	use := func(p *path) {
+		for _, c := range s.conns {
+			if c.path == lane {
+				c.moveTo(p)
+			}
+		}
+		s.closePath(lane)
+	}
+	s.dialingLanes++
+	s.jobs.Go(func() {
+		s.dial(main, Dedicated, use)
+		s.locked(func() { s.dialingLanes-- })
+	})
+}
+
 // replaceMain moves the session to a path of another kind, in the background.
 func (s *Session) replaceMain(kind Kind) {
 	if main := s.main; !s.dialingMain && s.endTimer == nil && s.mayDial(kind) {
@@ -170,7 +195,8 @@ func (s *Session) relayed() bool { return s.main != nil && s.main.Kind == Relaye
 
 // backOff records that a path has failed, or could not be opened. Concurrent failures count as one.
 // A dial that succeeds clears nothing, because some networks pass a handshake and nothing larger.
-func (s *Session) backOff(kind Kind) {
+func (s *Session) backOff(kind Kind, timedOut bool) {
+	s.retry[kind].lasting = !timedOut
 	if r := &s.retry[kind]; s.mayDial(kind) && !s.relayed() {
 		r.at = time.Now().Add(dialBackoff.Delay(r.failures))
 		r.failures++
@@ -185,7 +211,7 @@ func (s *Session) dial(main *path, kind Kind, use func(*path)) (ok bool) {
 	}
 	t, err := s.cfg.Dialer.Dial(main.ctx, kind)
 	if err != nil {
-		s.during(main.ctx, func() { s.backOff(kind) })
+		s.during(main.ctx, func() { s.backOff(kind, errors.Is(err, context.DeadlineExceeded)) })
 		return false
 	}
 	s.adopt(main.ctx, t, use)
@@ -213,14 +239,17 @@ func (s *Session) sweepLoop() {
 	}
 }
 
-// sweep ends a round. It leaves a relay when it can, and gives up the lanes, windows and dedicated
-// main path that are no longer used.
+// sweep ends a round. It leaves a relay when it can, upgrades busy lanes, and gives up the lanes,
+// windows and dedicated main path that are no longer used.
 func (s *Session) sweep() {
 	s.frames = 0
 	if s.outage != nil || s.err != nil {
 		return
 	}
 	for _, c := range s.conns {
+		if c.load.idle == 0 {
+			s.upgradeLane(c.path)
+		}
 		c.load.idle++
 		grown := c.in.window > initialWindow || c.out.limit-c.out.next > initialWindow
 		unusedWindow := c.load.idle%idleRounds == 0 && grown

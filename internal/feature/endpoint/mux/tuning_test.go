@@ -1,8 +1,10 @@
 package mux
 
 import (
+	"context"
 	"io"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -147,6 +149,45 @@ func TestLanesThatStallAreAvoided(t *testing.T) {
 			n := (&testNet{delay: fixed(time.Millisecond), rate: rate, stalls: stalls}).start(t, func(c *Conn) { io.Copy(io.Discard, c) })
 			if got := flood(n.open(t), seconds*time.Second) / seconds; got < rate*8/10 {
 				t.Errorf("if kinds %v stall: %d bytes a second", stalls, got)
+			}
+		})
+	}
+}
+
+func TestLanesRetryTCPAfterTimeout(t *testing.T) {
+	for name, test := range map[string]struct {
+		err      error
+		failFor  time.Duration
+		busyFor  time.Duration
+		want     Kind
+		maxDials int32 // after the first attempts
+	}{
+		"slow once": {context.DeadlineExceeded, time.Second, time.Hour, Dedicated, maxLanes},
+		"dropped":   {context.DeadlineExceeded, time.Hour, time.Hour, Shared, 4},
+		"refused":   {errBroken, time.Hour, time.Hour, Shared, 0},
+		"finished":  {context.DeadlineExceeded, time.Second, time.Second, Shared, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var dials atomic.Int32
+			began := time.Now()
+			n := &testNet{delay: fixed(time.Millisecond), rate: 200_000, dialTCP: func() error {
+				dials.Add(1)
+				if time.Since(began) < test.failFor {
+					return test.err
+				}
+				return nil
+			}}
+			n.start(t, func(c *Conn) { flood(c, test.busyFor) })
+			for range maxLanes {
+				go io.Copy(io.Discard, n.open(t))
+			}
+			sleep(4 * time.Second)
+			dials.Store(0)
+			sleep(2 * time.Minute)
+			kinds := n.kinds()
+			lanes := slices.DeleteFunc(kinds[1:], func(k Kind) bool { return k == test.want })
+			if len(lanes) > 0 || dials.Load() > test.maxDials {
+				t.Errorf("%s: paths %v after %d further dials", name, n.kinds(), dials.Load())
 			}
 		})
 	}
