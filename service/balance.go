@@ -14,6 +14,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/feature/endpoint/mux"
+	"github.com/tapestry-dolr/tapestry/internal/feature/stack"
 	"github.com/tapestry-dolr/tapestry/locate/replicas"
 )
 
@@ -69,7 +70,7 @@ func (p *pool) pick(ctx context.Context, s *selection) (call, error) {
 	var timeout <-chan time.Time
 	for len(s.tried) < 2*minSessions {
 		if err := ctx.Err(); err != nil {
-			return call{}, err
+			return call{}, stack.Of(p.dialer.node).Overlay.ExplainFailure(err)
 		}
 		if p.ctx.Err() != nil {
 			return call{}, net.ErrClosed

@@ -158,7 +158,16 @@ func (n *Node) Complete(op string, id idspace.ID, run func() (*env.Outcome, erro
 		err = OutcomeError(out)
 	}
 	if err != nil {
-		return out, &OpError{Op: op, ID: id, Err: err}
+		return out, &OpError{Op: op, ID: id, Err: n.ExplainFailure(err)}
 	}
 	return out, nil
+}
+
+// ExplainFailure adds the cause to the timeout, unknown result or congestion of a client that has
+// no live router.
+func (n *Node) ExplainFailure(err error) error {
+	if (isIndeterminate(err) || errors.Is(err, ErrBusy)) && n.P2P.LacksRouter() {
+		return noRouterError{err}
+	}
+	return err
 }

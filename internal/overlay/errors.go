@@ -63,6 +63,18 @@ func DoubtError(err error, own, root absence.Doubt) error {
 	return err
 }
 
+// A noRouterError is the failure of a call by a client that has no live router.
+type noRouterError struct{ error }
+
+func (e noRouterError) Error() string {
+	return e.error.Error() + " (this client reaches none of its routers: check the network, and that a member of the overlay runs)"
+}
+
+func (e noRouterError) Unwrap() error { return e.error }
+
+// Timeout is for net.OpError, which does not unwrap its cause.
+func (e noRouterError) Timeout() bool { return errors.Is(e.error, context.DeadlineExceeded) }
+
 // ErrLasting matches an unknown result that a retry in the next seconds would only repeat.
 var ErrLasting = errors.New("the doubt will last")
 

@@ -101,6 +101,16 @@ func (n *Node) AwaitPeers(ctx context.Context) error {
 // IsClient reports whether the node is a client, or will be one when it joins.
 func (n *Node) IsClient() bool { return n.selfRecord.IsClient() }
 
+// LacksRouter reports whether the node is a client whose routers are all gone or suspected.
+func (n *Node) LacksRouter() (lacks bool) {
+	if n.IsClient() {
+		other := n.self
+		other[0]++
+		n.Inspect(func(core node.View) { lacks = core.Active() && core.NextHop(other).Wait })
+	}
+	return lacks
+}
+
 // CutOff is rejoin.Driver.CutOff.
 func (n *Node) CutOff() bool { return n.Recovery.CutOff() }
 

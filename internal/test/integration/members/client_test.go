@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -23,6 +24,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/p2p/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/service"
+	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
 
 // withClients starts an overlay of members followed by clients.
@@ -307,6 +310,39 @@ func TestClientNeedsSeeds(t *testing.T) {
 		n := nodetest.New(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host(), tapestry.WithMode(tapestry.ModeClient))
 		if err := n.Join(t.Context()); !errors.Is(err, tapestry.ErrNoSeeds) {
 			t.Errorf("error %v", err)
+		}
+	})
+}
+
+func TestClientWithoutRouterNamesTheCause(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const cause = "none of its routers"
+		o := tapestrytest.NewOverlay()
+		defer o.Close()
+		member, client := o.Add("a"), o.Add("a", tapestry.WithMode(tapestry.ModeClient))
+		timeout := func(d time.Duration) context.Context {
+			ctx, cancel := context.WithTimeout(t.Context(), d)
+			t.Cleanup(cancel)
+			return ctx
+		}
+		g := tapestry.GUIDFromBytes([]byte("object"))
+		if err := client.PublishObject(timeout(0), g, "app"); err == nil || strings.Contains(err.Error(), cause) {
+			t.Errorf("with a router: %v", err)
+		}
+		o.Kill(member)
+		_, dialed := service.NewDialer(client).DialContext(timeout(5*time.Second), "tcp", "web")
+		if !os.IsTimeout(dialed) && !errors.Is(dialed, tapestry.ErrBusy) {
+			t.Errorf("%v is no timeout", dialed)
+		}
+		_, routed := client.RouteToObject(timeout(5*time.Second), g, "other", nil)
+		sleep(time.Hour)
+		published := client.PublishObject(timeout(5*time.Second), g, "app")
+		for _, err := range []error{dialed, routed, published} {
+			isBusy := errors.Is(err, tapestry.ErrBusy) // Unanswered requests can fill the congestion window.
+			if (!errors.Is(err, context.DeadlineExceeded) && !isBusy) || strings.Count(err.Error(), cause) != 1 {
+				t.Errorf("without a router: %v", err)
+			}
 		}
 	})
 }
