@@ -191,8 +191,8 @@ func TestTunnelsAreLimitedAndEnd(t *testing.T) {
 
 // A client that has closed its direction looks like one that has gone.
 func TestTunnelWaitsForSlowOrigin(t *testing.T) {
-	for delay, want := range map[time.Duration]string{5*time.Minute - time.Second: "response", 5*time.Minute + time.Second: ""} {
-		bubble(t, func(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		for delay, want := range map[time.Duration]string{5*time.Minute - time.Second: "response", 5*time.Minute + time.Second: ""} {
 			m := tunnelMachine(t, "", func(_ string, conn duplex) {
 				time.Sleep(delay) // bubble: that of the test
 				io.WriteString(conn, "response")
@@ -203,8 +203,8 @@ func TestTunnelWaitsForSlowOrigin(t *testing.T) {
 				t.Errorf("after %v: %q, want %q", delay, got, want)
 			}
 			time.Sleep(time.Minute) // bubble: that of the test
-		})
-	}
+		}
+	})
 }
 
 // A client may pause for just under five minutes, whichever direction has ended. It may also still
