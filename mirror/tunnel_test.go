@@ -272,6 +272,23 @@ func TestTunnelThroughOwnProxy(t *testing.T) {
 	})
 }
 
+func TestTunnelThroughSOCKSPassesHalfClose(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		m := tunnelMachine(t, "socks5://proxy.example", func(address string, conn duplex) {
+			for _, reply := range []string{"\x05\x00", "\x05\x00\x00\x01\x00\x00\x00\x00\x00\x00"} { // no login; connected
+				conn.Read(make([]byte, 99))
+				io.WriteString(conn, reply)
+			}
+			echoAtEnd(address, conn)
+		})
+		conn, status, in := m.connect(t, "files.example:443", "hello")
+		conn.CloseWrite()
+		if got, _ := io.ReadAll(in); string(got) != "proxy.example:1080 got hello" {
+			t.Errorf("%s: %s", status, got)
+		}
+	})
+}
+
 func TestMirrorThatIsItsOwnProxy(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		var m *machine

@@ -85,14 +85,8 @@ func (c *Client) OpenTunnel(ctx context.Context, target *url.URL, r *http.Reques
 		return nil, err
 	case via == nil:
 		return t.DialContext(ctx, "tcp", target.Host)
-	case strings.HasPrefix(via.Scheme, "socks"):
-		socks, err := proxy.FromURL(via, proxy.Direct)
-		if err != nil {
-			return nil, err
-		}
-		return socks.(proxy.ContextDialer).DialContext(ctx, "tcp", target.Host)
 	}
-	port := cmp.Or(via.Port(), map[string]string{"http": "80", "https": "443"}[via.Scheme])
+	port := cmp.Or(via.Port(), map[string]string{"http": "80", "https": "443"}[via.Scheme], "1080")
 	conn, err := t.DialContext(ctx, "tcp", net.JoinHostPort(via.Hostname(), port))
 	if err != nil {
 		return nil, err
@@ -108,8 +102,21 @@ func (c *Client) OpenTunnel(ctx context.Context, target *url.URL, r *http.Reques
 	return conn, nil
 }
 
+// dialed is a proxy.Dialer for a connection that exists. Package proxy would hide its CloseWrite.
+type dialed struct{ conn net.Conn }
+
+// Dial implements proxy.Dialer.
+func (d dialed) Dial(_, _ string) (net.Conn, error) { return d.conn, nil }
+
 // connect asks the proxy at the other end of conn for a tunnel to address.
 func connect(conn net.Conn, via *url.URL, address, agent string) error {
+	if strings.HasPrefix(via.Scheme, "socks") {
+		socks, err := proxy.FromURL(via, dialed{conn})
+		if err == nil {
+			_, err = socks.Dial("tcp", address)
+		}
+		return err
+	}
 	q := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: address}, Host: address, Header: http.Header{"User-Agent": {agent}}}
 	if via.User != nil {
 		password, _ := via.User.Password()
