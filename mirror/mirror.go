@@ -18,6 +18,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/base/httpbody"
 	"github.com/tapestry-dolr/tapestry/internal/base/httpcheck"
 	"github.com/tapestry-dolr/tapestry/internal/base/job"
 	"github.com/tapestry-dolr/tapestry/internal/base/socket"
@@ -140,7 +141,7 @@ func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if !m.cfg.Private && !m.unshared.Swap(true) {
 			logger.Warn("the overlay is open, so this host caches files by URL for itself alone; make the overlay private to share them")
 		}
-		files.URLHandler{Gate: m.gate, Proxy: proxied}.ServeHTTP(w, r)
+		httpbody.Forward(w, r, files.URLHandler{Gate: m.gate, Proxy: proxied}.ServeHTTP)
 	case handler != nil:
 		handler.ServeHTTP(w, r)
 	default:
