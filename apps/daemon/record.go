@@ -90,7 +90,7 @@ func (d *Daemon) warnOfLostFlags(former []string) {
 		}
 		needed := []string{key}
 		for _, option := range former {
-			if strings.HasPrefix(option, key+"_") && !d.cfg.IsSet(option) {
+			if strings.HasPrefix(option, key+"_") && slices.Contains(config.Keys(), option) && !d.cfg.IsSet(option) {
 				needed = append(needed, option)
 			}
 		}

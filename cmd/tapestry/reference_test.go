@@ -54,6 +54,9 @@ func settingsReference(root *cobra.Command) string {
 	daemon, _, _ := root.Find([]string{"daemon"})
 	var b strings.Builder
 	for _, group := range termui.FlagGroups(daemon.LocalFlags()) {
+		if !group.Flags.HasAvailableFlags() {
+			continue
+		}
 		fmt.Fprintf(&b, "\n## %s settings\n\n", group.Title)
 		group.Flags.VisitAll(func(f *pflag.Flag) { b.WriteString(flagItem(settingKey(f), f)) })
 	}

@@ -22,7 +22,7 @@ get() { curl -fsS --noproxy '*' -o /dev/null "$@"; }
 
 (umask 077 && echo token-for-tests-only-0123456789abcdef >/srv/token)
 flags=(--http 127.0.0.1:8190 --http-token-file /srv/token --http-guests 100)
-flags+=(--mirror 127.0.0.1:5050 --mirror-origin 127.0.0.1:8000 --mirror-private-origin 127.0.0.1:8000 --mirror-min-free 0)
+flags+=(--mirror 127.0.0.1:5050 --mirror-origin 127.0.0.1:8000 --mirror-min-free 0)
 start state 4001 --private
 stop $!
 network=$(python3 -c 'import json; print(json.load(open("state/overlay.json"))["network"])')
@@ -56,7 +56,7 @@ seq -f 'c%039.0f' 20 | get "${api[@]}" 127.0.0.1:8190/tapestry/v1/stores/store/o
 
 for name in public private; do
 	login=()
-	[ $name = public ] || login=(-u user:password)
+	[ $name = public ] || login=(-u 127.0.0.1__8000+user:password)
 	get "${login[@]}" "127.0.0.1:5050/v2/$name/manifests/latest?ns=127.0.0.1:8000" -H 'Accept: application/vnd.oci.image.manifest.v1+json'
 	for blob in "{\"author\":\"$name\"}" "$name layer"; do
 		get "${login[@]}" "127.0.0.1:5050/v2/$name/blobs/sha256:$(printf %s "$blob" | sha256sum | cut -c-64)?ns=127.0.0.1:8000"
