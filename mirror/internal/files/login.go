@@ -33,14 +33,14 @@ func isDependencyByURL(r *http.Request) bool {
 
 // refuseLogin tells a client how to write its user name. The request may be for another origin than
 // the password, so the advice names none.
-func refuseLogin(w http.ResponseWriter, r *http.Request) {
+func refuseLogin(w http.ResponseWriter, r *http.Request, target *url.URL) {
 	const advice = "write the user name as HOST+USER, or HOST__PORT+USER, with the HOST of its --mirror-origin"
-	refusals.Warnw("refusing a password that names no origin", "reason", advice)
+	refusals.Warnw("refusing a password that names no origin: "+advice, "requested", target.Host)
 	status := http.StatusBadRequest
 	if isPythonInstaller.MatchString(r.UserAgent()) {
 		// After a failure, pip may take a public package of the same name. But it stops at a URL that
 		// it cannot open, and prints that, as uv does. Neither prints a body.
-		w.Header().Set("Location", "tapestry-mirror:write-the-user-name-as-HOST+USER-or-HOST__PORT+USER")
+		w.Header().Set("Location", "tapestry-mirror:write-the-user-name-as-HOST+USER-or-HOST__PORT+USER;the-daemon-needs:--mirror-origin=HOST")
 		status = http.StatusFound
 	}
 	http.Error(w, "tapestry mirror: the password names no origin: "+advice, status)

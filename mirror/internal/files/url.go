@@ -61,7 +61,7 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	unnamed, ok := h.login(r, target)
 	if !ok {
-		refuseLogin(w, r)
+		refuseLogin(w, r, target)
 		return
 	}
 	links.hasToken = unnamed

@@ -39,9 +39,10 @@ func isUnnamedLogin(r *http.Request) bool {
 
 var refusals = origin.NewLimitedLog()
 
-// refuseLogin also logs its advice, because a runtime silently turns to the registry.
-func refuseLogin(w http.ResponseWriter) {
-	const advice = "log in to the mirror as REGISTRY+USER, or REGISTRY__PORT+USER"
-	refusals.Warnw("refusing a password that names no registry", "reason", advice)
-	writeError(w, http.StatusForbidden, "DENIED", "the password names no registry: "+advice)
+// refuseLogin returns the response to an unnamed login. It also logs its advice, because a runtime
+// silently turns to the registry.
+func refuseLogin() *origin.Error {
+	const text = "the password names no registry: log in to the mirror as REGISTRY+USER, or REGISTRY__PORT+USER"
+	refusals.Warnw(text)
+	return &origin.Error{Status: http.StatusBadRequest, Header: http.Header{"Content-Type": {"application/json"}}, Text: errorBody("DENIED", text)}
 }

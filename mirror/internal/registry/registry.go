@@ -82,7 +82,7 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	default:
 		p := h.newPull(w, r, repo)
 		if ok := p.login(parts[1]); !ok {
-			refuseLogin(w)
+			p.fail(refuseLogin())
 			return
 		}
 		if err := p.serve(parts[2], parts[3]); err != nil {

@@ -87,7 +87,10 @@ func servePing(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if isUnnamedLogin(r) {
-		refuseLogin(w)
+		refusal := refuseLogin()
+		maps.Copy(w.Header(), refusal.Header)
+		w.WriteHeader(refusal.Status)
+		w.Write(refusal.Text)
 		return
 	}
 	setChallenge(w.Header(), r)
