@@ -115,7 +115,6 @@ func (h *history) check(q request, began time.Time, got, want result) bool {
 	f, timeout := q.file, timeouts[q.header.Get("User-Agent")]
 	_, outage := h.origins.snapshot()
 	down := outage != working || h.seemsDown(q)
-	h.checkRedirects(q, got)
 	var oldest time.Time
 	switch storable := !f.says("no-store") && !f.says("private"); {
 	case down && storable && !f.says("must-revalidate"):
@@ -137,27 +136,31 @@ func (h *history) check(q request, began time.Time, got, want result) bool {
 	case got.cookie != "" && !slices.Contains([]string{"of-" + q.account, "of-"}, strings.TrimPrefix(got.cookie, "session=")):
 		h.violate(1, "%v: cookie %s", q, got.cookie)
 	default:
-		return !refused
+		return h.checkRedirects(q, got) && !refused
 	}
 	return false
 }
 
-// checkRedirects applies requirement 7.
-func (h *history) checkRedirects(q request, got result) {
+// checkRedirects applies requirement 7, and reports whether it holds.
+func (h *history) checkRedirects(q request, got result) bool {
 	f := q.file
 	if f.Redirect == "" || got.status != http.StatusOK {
-		return
+		return true
 	}
 	if isLarge := f.Size > 256<<10; got.host != f.Redirect && f.isDocument() && (f.Index || !isLarge) {
 		h.violate(7, "%v: the document seems to be from %s", q, got.host)
+		return false
 	}
 	states, _ := h.origins.snapshot()
-	q.account = "ann"                                             // The first state refuses no account.
-	for host, allowed := range h.replay(q, states[0]).lifetimes { // unordered: each is checked
+	whole := q
+	whole.method, whole.account = http.MethodGet, "ann"               // The first state refuses no such request.
+	for host, allowed := range h.replay(whole, states[0]).lifetimes { // unordered: any one fails
 		if got.lifetimes[host] > allowed {
 			h.violate(7, "%v: the response of %s is fresh for %d s instead of %d", q, host, got.lifetimes[host], allowed)
+			return false
 		}
 	}
+	return true
 }
 
 // seemsDown reports whether the guide may take a slow origin for down: after 25 s, or 10 s with
