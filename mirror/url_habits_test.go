@@ -281,6 +281,7 @@ func TestURLGetsLatestHeaders(t *testing.T) {
 			w.Header().Set("Content-Disposition", version)
 			w.Header().Set("Etag", strings.Trim(r.URL.Path, "/"))
 			if r.Header.Get("If-None-Match") == "checked" {
+				w.Header().Set("Content-Type", "application/xml")
 				w.WriteHeader(http.StatusNotModified)
 			} else {
 				w.Header().Set("Content-Length", "0")
@@ -288,7 +289,7 @@ func TestURLGetsLatestHeaders(t *testing.T) {
 		}).cluster(t, 1)[0]
 		for _, version = range []string{"1", "2"} {
 			for _, path := range []string{"/checked", "/checked", "/ignored", "/ignored", "/", "/"} {
-				if h := m.fetch("GET", path, nil).Header(); h.Get("Link") != version || h.Get("Content-Disposition") != version {
+				if h := m.fetch("GET", path, nil).Header(); h.Get("Link") != version || h.Get("Content-Disposition") != version || h.Get("Content-Type") != "" {
 					t.Errorf("%s, version %s: %v", path, version, h)
 				}
 			}

@@ -194,8 +194,8 @@ func SetCondition(request http.Header, validator string, stored http.Header) {
 }
 
 // ofBody are the headers that belong to the stored bytes. A 304 may have the entity tag of another
-// content coding.
-var ofBody = []string{"Content-Encoding", "Content-Length", "Content-Range", "Etag"}
+// content coding, and some servers give it their default media type, with which pip skips an index.
+var ofBody = []string{"Content-Encoding", "Content-Length", "Content-Range", "Content-Type", "Etag"}
 
 // Update returns the headers of a stored response after a validation (RFC 9111, section 3.2).
 func Update(stored, validation http.Header) http.Header {

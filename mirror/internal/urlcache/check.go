@@ -202,7 +202,7 @@ func (u *request) confirms(notModified http.Header, stored representation) bool 
 // serveConfirmed serves a stored response that the origin has confirmed with resp.
 func (u *request) serveConfirmed(old representation, resp *http.Response, sent time.Time) error {
 	updated := &http.Response{StatusCode: http.StatusOK, Header: httpcache.Update(old.Header, resp.Header), ContentLength: old.Size, Request: resp.Request}
-	if resp.StatusCode == http.StatusOK && resp.Request.Method == http.MethodGet { // It also shows which headers have gone.
+	if resp.StatusCode == http.StatusOK { // It also shows which headers have gone.
 		updated.Header = resp.Header
 	}
 	e := u.describe(updated, sent)
