@@ -8,6 +8,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror"
 )
 
 func TestRedirectIsHiddenOnlyForDownload(t *testing.T) {
@@ -50,6 +52,33 @@ func TestRedirectIsHiddenOnlyForDownload(t *testing.T) {
 			if !c.hidden && c.status == 0 && followed != 1 {
 				t.Errorf("%+v: the mirror has requested the target %d times", c, followed)
 			}
+		}
+	})
+}
+
+func TestPinOutlastsRedirectToDocument(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		var down bool
+		m := habit(func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case down:
+				w.WriteHeader(http.StatusServiceUnavailable)
+			case r.URL.Host == "files.example":
+				w.Header().Set("Cache-Control", r.URL.Path[1:])
+				http.Redirect(w, r, "https://cdn.example/install.sh", http.StatusFound)
+			default:
+				http.ServeContent(w, r, "", time.Time{}, strings.NewReader("text"))
+			}
+		}).cluster(t, 1)[0]
+		for _, path := range []string{"/no-cache", "/no-store"} {
+			down = false
+			report, err := m.Preheat(t.Context(), mirror.PreheatRequest{Name: "https://files.example" + path, Pin: true}, "", nil)
+			time.Sleep(time.Second) // bubble: that of the test
+			if got := m.fetch("GET", path, nil); err != nil || report.Nodes[0].State != mirror.PreheatDone || got.Code != http.StatusFound {
+				t.Errorf("%s: %+v, %v; status %d", path, report, err, got.Code)
+			}
+			down = true
+			checkBody(t, path, m.fetch("GET", path, nil), []byte("text"))
 		}
 	})
 }

@@ -5,11 +5,13 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 )
 
 // scopesPasswords matches the clients that send a password only to the URLs for which they have it.
 // To the others, such as pip and uv, all origins are one server at the mirror's address.
-var scopesPasswords = regexp.MustCompile(`^(npm/|pnpm/|yarn/|tapestry-preheat$)`)
+var scopesPasswords = regexp.MustCompile(`^(npm/|pnpm/|yarn/|` + origin.PreheatAgent + `$)`)
 
 // login leaves in r only the Authorization that is for target. It reports whether the client has
 // one that names no origin, and fails if that is a password that may be for another.

@@ -70,7 +70,8 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer index.finish()
 		w = index
 	}
-	if err := h.Gate.URLs.Serve(w, urlcache.Request{Request: r, Target: target, CopyHeader: links.copyHeader}); err != nil {
+	q := urlcache.Request{Request: r, Target: target, Preheats: r.UserAgent() == origin.PreheatAgent, CopyHeader: links.copyHeader}
+	if err := h.Gate.URLs.Serve(w, q); err != nil {
 		h.Gate.Fail(w, r, target.Host, err, nil)
 	}
 }

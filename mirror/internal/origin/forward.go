@@ -6,6 +6,9 @@ import (
 	"strings"
 )
 
+// PreheatAgent is the User-Agent of the requests with which a mirror preheats itself.
+const PreheatAgent = "tapestry-preheat"
+
 // ClientHeader returns the header for the requests that the mirror sends on behalf of r. Origins
 // use the User-Agent for statistics and policies.
 func ClientHeader(r *http.Request) http.Header { return http.Header{"User-Agent": {r.UserAgent()}} }

@@ -16,6 +16,7 @@ import (
 	"strings"
 
 	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 )
 
 const (
@@ -151,7 +152,7 @@ func (c *Client) do(ctx context.Context, method, target string, header http.Head
 		if header != nil {
 			r.Header = header.Clone()
 		}
-		r.Header.Set("User-Agent", "tapestry-preheat")
+		r.Header.Set("User-Agent", origin.PreheatAgent)
 		r.Header.Set("Authorization", c.Authorization) // even an empty one prevents a challenge
 		w := &response{header: http.Header{}, body: body}
 		w.serve(c.Mirror, r)
@@ -166,7 +167,7 @@ func (c *Client) do(ctx context.Context, method, target string, header http.Head
 		next, err := r.URL.Parse(w.header.Get("Location"))
 		if err != nil || next.Host != mirrorHost {
 			withoutQuery, _, _ := strings.Cut(w.header.Get("Location"), "?")
-			return nil, fmt.Errorf("it redirects to another host, which the mirror does not follow: %.100s", withoutQuery)
+			return nil, fmt.Errorf("it redirects to a host that is not listed in --mirror-origin: %.100s", withoutQuery)
 		}
 		target = next.RequestURI()
 	}

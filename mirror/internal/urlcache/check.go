@@ -55,7 +55,7 @@ func (u *request) send(ctx context.Context, method string) reply {
 	q.Method, q.Download = method, true // The caller decides how long to wait.
 	q.Follow = func(next *http.Request) bool {
 		r.redirect = next
-		return !u.cache.documents.Has(targetOf(next))
+		return u.Preheats || !u.cache.documents.Has(link{u.name, targetOf(next)})
 	}
 	q.Prepare = func(sent *http.Request) {
 		r.asked = nil
@@ -126,7 +126,7 @@ func (u *request) answer(r reply) error {
 		u.lost = true
 		return u.check(u.answer)
 	}
-	if targetOf(resp.Request) != "" && !r.isDownload() {
+	if targetOf(resp.Request) != "" && !u.isDownload(r) {
 		return u.passDocument(r)
 	}
 	e := u.describeWhole(r)

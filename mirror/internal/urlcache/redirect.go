@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/httpcache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
@@ -33,18 +34,19 @@ func isDownload(h http.Header, size int64, isSigned bool) bool {
 	return archive.MatchString(media) || ((isSigned || isLargeFile) && !hypertext.MatchString(media))
 }
 
-// isDownload reports whether the response has a download, or a range of one.
-func (r reply) isDownload() bool {
+// isDownload reports whether a reply has a download, or a range of one. A preheat follows no links,
+// so it also stores small documents, which then serve in outages.
+func (u *request) isDownload(r reply) bool {
 	size := r.ContentLength
 	if r.StatusCode == http.StatusPartialContent {
 		_, size, _ = origin.ContentRange(r.Header)
 	} else if r.StatusCode != http.StatusOK {
 		return false
 	}
-	return isDownload(r.Header, size, isSigned(r.Request))
+	return isDownload(r.Header, size, isSigned(r.Request) || u.Preheats)
 }
 
-// needsRedirect reports whether e, which an earlier release has stored, is only for outages.
+// needsRedirect reports whether e is only for outages. A preheat or an earlier release stores such.
 func (e representation) needsRedirect() bool {
 	return e.Target != "" && !isDownload(e.Header, e.Size, e.Signed)
 }
@@ -70,12 +72,20 @@ func targetOf(r *http.Request) string {
 	return target.String()
 }
 
+// A link is a resource and the target of its redirect.
+type link struct {
+	name   blobs.Digest
+	target string
+}
+
 // passDocument lets the client follow a redirect whose target has turned out to be no download.
 func (u *request) passDocument(r reply) error {
 	r.Body.Close()
 	if u.Method == http.MethodGet {
-		u.cache.documents.Put(targetOf(r.redirect), struct{}{})
-		u.remember(u.describe(r.redirect.Response, r.sent))
+		u.cache.documents.Put(link{u.name, targetOf(r.redirect)}, struct{}{})
+		if e := u.describe(r.redirect.Response, r.sent); e.Status != 0 {
+			u.remember(e)
+		}
 	}
 	return u.passRedirect(r)
 }
