@@ -62,6 +62,8 @@ func TestPasswordGoesOnlyToItsOrigin(t *testing.T) {
 			{"containers/5", "/v2/docker.io/library/app/tags/list", joe, refused},
 			{"containerd/2", "/v2/app/tags/list?ns=a.example", robot, robot},
 			{"containerd/2", "/v2/app/tags/list?ns=a.example", other, ""},
+			{"containerd/2", "/v2/app/tags/list?ns=a.example", encodeLogin("joe.doe+ci:a"), encodeLogin("joe.doe+ci:a")},
+			{"containers/5", "/v2/a.example/app/tags/list", encodeLogin("unlisted.example+joe:a"), ""},
 			{"docker/28", "/v2/library/app/tags/list", joe, joe},
 			{"docker/28", "/v2/library/app/tags/list", named, ""},
 			{"docker/28", "/v2/a.example/app/tags/list", named, joe},

@@ -35,11 +35,11 @@ func (g *Gate) FilterAuthorization(target *url.URL, header http.Header) (c origi
 	return c, named
 }
 
-// isOrigin reports whether the text before a plus sign is an origin, and not part of a user name
-// such as team+robot. As in the name of an image, a host has a dot or a port, unless it is listed.
+// isOrigin reports whether the text before a plus sign is a listed origin, and not part of a user
+// name such as team+robot. A wildcard stands only for names with a dot or a port.
 func (g *Gate) isOrigin(name string) bool {
-	if !strings.ContainsAny(name, ".:") && name != "localhost" {
+	if !strings.ContainsAny(name, ".:") {
 		return g.listsByName(&url.URL{Scheme: "https", Host: name})
 	}
-	return g.Permits(name) || g.ListsURL(&url.URL{Scheme: "https", Host: name}) || g.ListsURL(&url.URL{Scheme: "http", Host: name})
+	return g.Lists(name) || g.ListsURL(&url.URL{Scheme: "https", Host: name}) || g.ListsURL(&url.URL{Scheme: "http", Host: name})
 }

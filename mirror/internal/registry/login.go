@@ -13,21 +13,23 @@ import (
 // A client that names the registry in the path has logged in to the mirror, and may send that login
 // for any registry. The other clients have chosen the login for the registry that they pull from.
 func (p *pull) login(path string) (ok bool) {
-	host := p.access.Host
-	p.access.Client, p.ownToken = credential(p.r)
-	c := p.access.Client
+	c, ownToken := credential(p.r)
+	p.access.Client, p.ownToken = c, ownToken
 	if c.Anonymous() || (c.Opaque() && !c.IsPassword()) { // A registry's token has been issued for this pull.
 		return true
 	}
 	var named bool
-	p.access.Client, named = p.gate.CredentialFor(&url.URL{Scheme: "https", Host: host}, c)
-	if named || path == p.access.Repository.Name {
+	p.access.Client, named = p.gate.CredentialFor(&url.URL{Scheme: "https", Host: p.access.Host}, c)
+	if named || p.r.URL.Query().Get("ns") != "" {
 		return true
 	}
-	if isDocker(p.r) && host != "docker.io" { // Its login is for Docker Hub, whatever the image's name says.
+	other, _ := c.CutHost()
+	isForDockerHub := isDocker(p.r) || path == p.access.Repository.Name // whatever the image's name says
+	if isRegistryName(other) || (isForDockerHub && p.access.Host != "docker.io") {
 		p.access.Client = origin.Credential{}
+		return true
 	}
-	return isDocker(p.r)
+	return isForDockerHub
 }
 
 // isUnnamedLogin reports whether a request for /v2/ tests a login that pulls would refuse.

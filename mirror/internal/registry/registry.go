@@ -108,7 +108,7 @@ func parseRepository(ns, name string) (origin.Repository, error) {
 		ns = "docker.io"
 		first, rest, ok := strings.Cut(name, "/")
 		withPort := hostPort.ReplaceAllString(first, "$1:$2")
-		if ok && (strings.ContainsAny(withPort, ".:") || first == "localhost") {
+		if ok && isRegistryName(withPort) {
 			ns, name = withPort, rest
 		}
 	}
@@ -122,6 +122,9 @@ func parseRepository(ns, name string) (origin.Repository, error) {
 	// Caches keep these strings, which would otherwise retain the whole URL.
 	return origin.Repository{Host: strings.Clone(host), Name: strings.Clone(name)}, nil
 }
+
+// isRegistryName reports whether a name can only be a host, by the rule for the names of images.
+func isRegistryName(name string) bool { return strings.ContainsAny(name, ".:") || name == "localhost" }
 
 // serve responds to a request for one kind of resource. It returns an error if it has not.
 func (p *pull) serve(kind, ref string) error {
