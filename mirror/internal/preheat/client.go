@@ -167,7 +167,7 @@ func (c *Client) do(ctx context.Context, method, target string, header http.Head
 		next, err := r.URL.Parse(w.header.Get("Location"))
 		if err != nil || next.Host != mirrorHost {
 			withoutQuery, _, _ := strings.Cut(w.header.Get("Location"), "?")
-			return nil, fmt.Errorf("it redirects to a host that is not listed in --mirror-origin: %.100s", withoutQuery)
+			return nil, fmt.Errorf("it redirects to another host, which is not listed in --mirror-origin: %.100s", withoutQuery)
 		}
 		target = next.RequestURI()
 	}
