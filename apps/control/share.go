@@ -67,9 +67,8 @@ type Skipped struct {
 type SensitiveError struct {
 	Message string `json:"-"`
 	// Patterns match all these entries. There are none if a command line could not hold them.
+	// "." stands for a path of the request, which cannot be excluded.
 	Patterns []string `json:"patterns"`
-	// OnlyInclude means that a path of the request is itself among them, and cannot be excluded.
-	OnlyInclude bool `json:"only_include,omitempty"`
 }
 
 // Error returns the message.

@@ -2,30 +2,26 @@ package share
 
 import (
 	"fmt"
-	"regexp"
-	"slices"
+	"strings"
 
 	"github.com/tapestry-dolr/tapestry/apps/control"
 	"github.com/tapestry-dolr/tapestry/apps/files/folder"
 )
 
 const (
-	// maxSimilarNames is the number of hidden names with the same hiddenPrefix above which one
-	// pattern stands for them, such as "._*" for the files that macOS writes beside all others.
-	maxSimilarNames = 20
+	// maxExamples is how many entries an error lists. Above that many hidden names, such as the
+	// files that macOS writes beside all others, one pattern stands for all.
+	maxExamples = 20
 	// maxPatterns keeps a command within the limits of Linux and macOS.
 	maxPatterns = 5000
 )
-
-// hiddenPrefix matches the first two characters of the pattern for a hidden name.
-var hiddenPrefix = regexp.MustCompile(`^\.[\pL\pN_#~-]`)
 
 // sensitiveError returns nil if there are no entries. The error lists one entry for each pattern.
 func sensitiveError(entries []folder.Sensitive) error {
 	if len(entries) == 0 {
 		return nil
 	}
-	mergeSimilarNames(entries)
+	mergeHiddenNames(entries)
 	var patterns []string
 	var examples []folder.Skipped
 	matches := map[string]int{}
@@ -43,26 +39,28 @@ func sensitiveError(entries []folder.Sensitive) error {
 	}
 	const text = "nothing has changed, because every member of the overlay could read these entries; " +
 		"what was shared or published earlier stays served until you exclude or unpublish it:"
-	err := &control.SensitiveError{Message: text + listEntries(examples), OnlyInclude: slices.Contains(patterns, ".")}
+	err := &control.SensitiveError{Message: text + listEntries(examples[:min(len(examples), maxExamples)])}
+	if more := len(examples) - maxExamples; more > 0 {
+		err.Message += fmt.Sprintf("\n  and %d more", more)
+	}
 	if len(patterns) <= maxPatterns {
 		err.Patterns = patterns
 	}
 	return err
 }
 
-// mergeSimilarNames applies maxSimilarNames to the patterns of entries.
-func mergeSimilarNames(entries []folder.Sensitive) {
-	seen := map[string]bool{}
-	names := map[string]int{}
+// mergeHiddenNames applies maxExamples to the patterns of entries.
+func mergeHiddenNames(entries []folder.Sensitive) {
+	isHiddenName := func(pattern string) bool { return strings.HasPrefix(pattern, ".") && pattern != "." }
+	names := map[string]bool{}
 	for _, e := range entries {
-		if !seen[e.Pattern] {
-			seen[e.Pattern] = true
-			names[hiddenPrefix.FindString(e.Pattern)]++
+		if isHiddenName(e.Pattern) {
+			names[e.Pattern] = true
 		}
 	}
 	for i, e := range entries {
-		if prefix := hiddenPrefix.FindString(e.Pattern); prefix != "" && names[prefix] > maxSimilarNames {
-			entries[i].Pattern = prefix + "*"
+		if names[e.Pattern] && len(names) > maxExamples {
+			entries[i].Pattern = ".*"
 		}
 	}
 }
