@@ -44,7 +44,8 @@
 //   - "tapestry mirror ls", rm and verify know digests, pinned names, and the public tags that were
 //     pulled within --mirror-remember.
 //   - The content of localhost and of loopback addresses is not exchanged with peers, because it
-//     is another server on each host. The hub, and an origin without a wildcard, count as naming it.
+//     is another server on each host. The hub, and an origin without a wildcard, count as naming
+//     it.
 //   - A repository that starts to refuse anonymous requests becomes private in the cache too.
 //
 // Of the layers that an image's first pull has skipped, up to 1,024 are tracked for outages. The

@@ -18,7 +18,8 @@ func encodeLogin(login string) string {
 
 var hostInPath = regexp.MustCompile(`^/(?:v2|https)/([^/]+\.[^/]+)/`)
 
-// loginAt returns a password as a client sends it for a URL of the mirror whose path has the origin.
+// loginAt returns a password as a client sends it for a URL of the mirror whose path has the
+// origin.
 func loginAt(url, authorization string) string {
 	login, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(authorization, "Basic "))
 	host := hostInPath.FindStringSubmatch(url)

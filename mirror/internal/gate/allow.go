@@ -142,7 +142,8 @@ func (r *request) stillPublic(ctx context.Context, c candidate) bool {
 }
 
 // reaches reports whether the client may reach the origin of a grant. What a registry on the
-// loopback interface gives to everyone is not for the clients of other origins, which may be remote.
+// loopback interface gives to everyone is not for the clients of other origins, which may be
+// remote.
 func (r *request) reaches(g provenance.Grant) bool {
 	return !r.gate.Origin.IsLocal(g.Origin) || r.gate.Origin.IsLocal(r.originID())
 }

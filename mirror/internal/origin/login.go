@@ -11,8 +11,8 @@ func (c Credential) IsPassword() bool {
 }
 
 // CutHost splits a credential of the form HOST+USER:PASSWORD or HOST+TOKEN into the host and the
-// rest. A user name cannot have a colon, so HOST has two underscores in its place. The host is empty
-// for any other form.
+// rest. A user name cannot have a colon, so HOST has two underscores in its place. The host is
+// empty for any other form.
 func (c Credential) CutHost() (host string, rest Credential) {
 	if c.RefreshToken != "" {
 		host, rest.RefreshToken = cutHost(c.RefreshToken)

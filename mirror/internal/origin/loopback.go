@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// A server may listen only on the loopback interface because it has no login. So a wildcard does not
-// list it for remote clients.
+// A server may listen only on the loopback interface because it has no login. So a wildcard does
+// not list it for remote clients.
 
 // IsRemote reports whether r is from another machine, or may have been passed on for one. That
 // includes this machine's other addresses, to which the mirror tunnels and relays for anyone.

@@ -69,7 +69,8 @@ func (x *exchange) transportFor(r *http.Request) (http.RoundTripper, error) {
 	return x.client.defaultTransport, nil
 }
 
-// resolvesToPrivate is the check for a name that a proxy dials. Only the proxy may be able to resolve it.
+// resolvesToPrivate is the check for a name that a proxy dials. Only the proxy may be able to
+// resolve it.
 func resolvesToPrivate(ctx context.Context, name string) bool {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()

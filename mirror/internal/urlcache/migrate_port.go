@@ -5,8 +5,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
 
-// nameWithPort returns the name under which releases up to 0.11.0 have stored the anonymous response,
-// if their client has written the usual port. Such a record or pin still stands in during an outage.
+// nameWithPort returns the name under which releases up to 0.11.0 have stored the anonymous
+// response, if their client has written the usual port. Such a record or pin still stands in during
+// an outage.
 func (u *request) nameWithPort() blobs.Digest {
 	target := *u.Target
 	target.Host += map[string]string{"http": ":80", "https": ":443"}[target.Scheme]
