@@ -168,6 +168,9 @@ func (h *urlHistory) matches(q urlRequest, got *httptest.ResponseRecorder, f web
 	if plain.header = q.header.Clone(); got.Header().Get("Content-Encoding") == "" {
 		plain.header.Del("Accept-Encoding")
 	}
+	if f.rotates && f.redirect != "" { // Its targets have equal tags, which thus do not identify a client's copy.
+		plain.header.Del("If-None-Match")
+	}
 	able := f
 	able.head, able.noRanges = 0, false
 	for version := len(f.changes) - 1; version >= 0; version-- {

@@ -59,7 +59,7 @@ func (u *request) send(ctx context.Context, method string) reply {
 	}
 	q.Prepare = func(sent *http.Request) {
 		r.asked = nil
-		if targetOf(sent) != "" { // The client's copy may be that of another target.
+		if u.hasLedElsewhere(targetOf(sent)) { // The client's copy may be that of another target.
 			httpcache.CopyConditions(sent.Header, nil)
 		}
 		if e, ok := u.validatorFor(targetOf(sent)); ok {
@@ -126,7 +126,7 @@ func (u *request) answer(r reply) error {
 		u.lost = true
 		return u.check(u.answer)
 	}
-	if targetOf(resp.Request) != "" && !u.isDownload(r) {
+	if targetOf(resp.Request) != "" && resp.StatusCode != http.StatusNotModified && !u.isDownload(r) {
 		return u.passDocument(r)
 	}
 	e := u.describeWhole(r)

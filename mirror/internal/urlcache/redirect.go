@@ -101,6 +101,13 @@ func (u *request) passRedirect(r reply) error {
 	return u.stream(resp, nil)
 }
 
+// hasLedElsewhere reports whether the URL is known to have had another target.
+func (u *request) hasLedElsewhere(target string) bool {
+	return target != "" && slices.ContainsFunc(u.known, func(old representation) bool {
+		return old.Status == http.StatusOK && (old.Target != target || old.Ambiguous)
+	})
+}
+
 // isAmbiguous reports whether the URL has also led to another target with the validators of e.
 func (u *request) isAmbiguous(e representation) bool {
 	return e.Target != "" && slices.ContainsFunc(u.known, func(old representation) bool {
