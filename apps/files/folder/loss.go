@@ -44,7 +44,8 @@ func (t *Target) checkPlan() error {
 }
 
 // loss measures the files and links that the plan deletes, or replaces with another kind of entry,
-// and whose content the version does not have at another path.
+// and whose content the version does not have at another path. Options.Force is the consent for
+// the user's files that are in the way.
 func (t *Target) loss() *LossError {
 	loss := &LossError{Total: t.plan.held}
 	outgoing := t.plan.outgoing()
@@ -65,7 +66,7 @@ func (t *Target) loss() *LossError {
 	for _, o := range outgoing {
 		e := t.selection.entryAt(o.path)
 		isRewritten := e != nil && e.Kind != Dir && (e.Kind == File) == o.mode.IsRegular()
-		if o.mode.IsDir() || isRewritten || survives[content{o.sum, o.target}] {
+		if o.mode.IsDir() || o.forced || isRewritten || survives[content{o.sum, o.target}] {
 			continue
 		}
 		if loss.First == "" {
