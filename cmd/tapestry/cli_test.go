@@ -174,7 +174,7 @@ func TestHelpListsCommandsAndFlagsInGroups(t *testing.T) {
 	cmd := find(t, "daemon")
 	usage := cmd.UsageString()
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		if !f.Hidden && !regexp.MustCompile(`\w Flags:\n(  .*\n)* {6}--` + f.Name + `[ \[]`).MatchString(usage) {
+		if !f.Hidden && !regexp.MustCompile(`\w Flags:\n(  .*\n)* {6}--`+f.Name+`[ \[]`).MatchString(usage) {
 			t.Errorf("--%s is in no group", f.Name)
 		}
 	})
