@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -103,6 +104,9 @@ func (m *Mirror) candidates(selectors []string, pinned map[blobs.Digest][]string
 			return m.cache.Digests()
 		}
 		all = append(all, m.gate.Ledger.InScope(scope)...)
+		if u, err := url.Parse(scope); err == nil {
+			all = append(all, m.gate.Ledger.InScope(origin.WithUsualPort(*u))...)
+		}
 	}
 	return all
 }

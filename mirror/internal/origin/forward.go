@@ -76,7 +76,16 @@ func (f Forwarder) transport(host string) (http.RoundTripper, error) {
 	return t, nil
 }
 
+var usualPorts = map[string]string{"http": ":80", "https": ":443"}
+
 // NormalHost returns the host of u in lower case, and without the usual port of its scheme.
 func NormalHost(u *url.URL) string {
-	return strings.TrimSuffix(strings.ToLower(u.Host), map[string]string{"http": ":80", "https": ":443"}[u.Scheme])
+	return strings.TrimSuffix(strings.ToLower(u.Host), usualPorts[u.Scheme])
+}
+
+// WithUsualPort returns a URL as releases up to 0.11.0 have stored it, if their client has written
+// the usual port.
+func WithUsualPort(u url.URL) string {
+	u.Host += usualPorts[u.Scheme]
+	return u.String()
 }

@@ -2,6 +2,7 @@ package urlcache
 
 import (
 	"github.com/tapestry-dolr/tapestry/mirror/internal/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
 
@@ -9,7 +10,5 @@ import (
 // response, if their client has written the usual port. Such a record or pin still stands in during
 // an outage.
 func (u *request) nameWithPort() blobs.Digest {
-	target := *u.Target
-	target.Host += map[string]string{"http": ":80", "https": ":443"}[target.Scheme]
-	return responses.Key{Method: resourceRecord, URL: target.String()}.For(string(u.anonymous)).Digest
+	return responses.Key{Method: resourceRecord, URL: origin.WithUsualPort(*u.Target)}.For(string(u.anonymous)).Digest
 }
